@@ -7,7 +7,7 @@ http:
   host: 127.0.0.1               # any other address is reachable from outside
   port: 8000
   auth: "on"                    # "off" only on loopback
-  api: "on"                     # the control API, a process of its own
+  api: auto                     # the control API, a process of its own
 
 sign_on:                        # single sign-on for people, by OpenID Connect
   issuer: ""                    # the provider's https address, as it writes it; empty: API keys only
@@ -43,7 +43,7 @@ metrics:
   grafana_url: http://127.0.0.1:3000        # as browsers reach it, too
 
 serving:
-  replicas: 2
+  replicas: auto
   max_replicas: 0               # if larger than replicas, the number of replicas follows the load
   replica_cpus: 0.5
   max_in_flight: 256

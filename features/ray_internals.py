@@ -15,14 +15,17 @@ from typing import Any
 _HAPROXY_RULES = Path(__file__).parents[1] / "configs" / "haproxy.cfg"
 
 HEAD_PROGRAM = """
+import sys
+sys.modules["ray.serve.scripts"] = None
 from ray.scripts import scripts
 scripts.get_ray_client_dependency_error = lambda: ImportError("not used")
 scripts.main()
 """
-"""The command ``ray``, but without Ray Client, which nothing here uses.
+"""The command ``ray``, but without the commands of Serve and without Ray Client.
 
-Its server opens another port, and on a slow machine it times out after 30 s and stops the head. Ray
-leaves it out only if its dependencies are missing.
+The former would keep 70 MB in the head's process. The server of the latter opens another port, and
+on a slow machine it times out after 30 s and stops the head. Ray leaves it out only if its
+dependencies are missing.
 """
 
 

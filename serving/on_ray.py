@@ -24,7 +24,7 @@ from tondo.features.ray_internals import (
     serve_latency_buckets,
     with_fixed_version,
 )
-from tondo.serving.capacity.autoscaling import METRIC, ByBusyTime
+from tondo.serving.capacity.autoscaling import IMPORTANT, METRIC, ByBusyTime
 from tondo.serving.capacity.busy import BusyShare
 from tondo.serving.capacity.cpu_affinity import roam, stay
 from tondo.serving.capacity.dedicated_replicas import (
@@ -84,7 +84,8 @@ class PredictorReplica:
 
     def record_autoscaling_stats(self) -> dict[str, float]:
         """The load. Serve polls it every few seconds if the number of replicas may change."""
-        return {METRIC: self._busy()}
+        is_important = self._replica.slots.desired.has_important_model
+        return {METRIC: self._busy(), IMPORTANT: float(is_important)}
 
     async def __serve_build_asgi_app__(self) -> object:
         """The application that Serve mounts, for requests that do not take the fast lane.
@@ -151,6 +152,7 @@ def deploy(
     are_asked: bool = True,
     replicas: int = 2,
     max_replicas: int = 0,
+    redundant_replicas: int = 0,
     spare_s: float = 300.0,
     num_cpus: float = 0.5,
     max_in_flight: int = 256,
@@ -164,14 +166,14 @@ def deploy(
     unless ``is_awaited``, nor for dedicated replicas of a model; the shared ones answer for the
     model until ``are_asked`` is true. If ``max_replicas`` is larger than ``replicas``, each
     application scales between the two, and removes a replica ``spare_s`` seconds after it was last
-    needed. With ``is_spread``, a fixed number of replicas is never on a single node, whose loss
-    would end them all.
+    needed; with a model of tier 1 or 2, it has at least ``redundant_replicas``. With ``is_spread``,
+    a fixed number of replicas is never on a single node, whose loss would end them all.
     """
     places = tuple(places)
     is_fixed = max_replicas <= replicas
     deployment = serve.deployment(
         name=DEPLOYMENT,
-        **_scaling(replicas, max_replicas, spare_s),
+        **_scaling(replicas, max_replicas, redundant_replicas, spare_s),
         max_ongoing_requests=max_in_flight,
         max_queued_requests=max_in_flight,
         # A new version of a single replica starts before the old one ends; of several, one by one.
@@ -207,11 +209,12 @@ def _needs_in(options: Mapping[str, Any]) -> Needs:
     return Needs(options.get("num_gpus") or 0, options.get("accelerator_type") or "", memory)
 
 
-def _scaling(least: int, most: int, spare_s: float) -> dict[str, Any]:
+def _scaling(least: int, most: int, redundant: int, spare_s: float) -> dict[str, Any]:
     """Serve's options for the number of replicas, and for the time that one may take to end."""
     if most <= least:
         return {"num_replicas": least, "graceful_shutdown_timeout_s": 2}
-    policy = AutoscalingPolicy(policy_function=ByBusyTime, policy_kwargs={"down_s": spare_s})
+    arguments = {"down_s": spare_s, "redundant": redundant}
+    policy = AutoscalingPolicy(policy_function=ByBusyTime, policy_kwargs=arguments)
     scaling = AutoscalingConfig(
         min_replicas=least,
         max_replicas=most,

@@ -156,7 +156,7 @@ def installed(
     """An installation that is not up yet; whatever was started in it is taken down at the end.
 
     ``settings`` are more of its variables. Another ``python`` than that of the tests has Tondo
-    installed, and does not see the checkout.
+    installed, does not see the checkout, and starts processes on demand, as by default.
     """
     # Paths of Unix sockets may have 107 bytes: pytest's own temporary folders are too deep.
     ray = tempfile.mkdtemp(prefix="tondo-ray-")
@@ -164,6 +164,7 @@ def installed(
     if python != sys.executable:
         del environment["PYTHONPATH"]
         del environment["TONDO_SERVING_GRPC_PORT"]  # it needs an extra
+        del environment["TONDO_HTTP_API"], environment["TONDO_SERVING_REPLICAS"]
         environment["PATH"] = f"{Path(python).parent}{os.pathsep}{os.environ['PATH']}"
     installation = Installation(environment, folder, python)
     try:
@@ -205,6 +206,7 @@ def _environment(home: Path, ray: str) -> dict[str, str]:
         **tokens,
         **own_ports("TONDO_SERVING_GRPC_PORT"),
         "TONDO_HTTP_API": "off",  # a process that few tests need
+        "TONDO_SERVING_REPLICAS": "2",  # from the start, for tests that kill one
         "TONDO_HOME": str(home),
         "TONDO_RAY_TEMP_DIR": ray,
         "TONDO_RAY_OBJECT_STORE_BYTES": "300000000",

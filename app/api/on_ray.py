@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import httpx
 import ray
 from ray import serve
+from ray.serve.config import AutoscalingConfig
 
 from tondo.app.api.application import build_app
 from tondo.app.api.entrance import App, Receive, Scope, Send
@@ -26,6 +28,11 @@ from tondo.features.ray_internals import listen_on_own_address
 
 _INTERVAL_S = 30.0
 """Ray takes 0.4 s of CPU time to write its metrics."""
+_ON_DEMAND: Mapping[str, Any] = {
+    "autoscaling_config": AutoscalingConfig(
+        min_replicas=0, max_replicas=1, upscale_delay_s=0, downscale_delay_s=1e9
+    )
+}
 _log = logging.getLogger("tondo.api")
 
 
@@ -73,11 +80,14 @@ def _exported() -> Iterator[str]:
             yield from httpx.get(place, timeout=_INTERVAL_S, trust_env=False).text.splitlines()
 
 
-def serve_api(cluster: Cluster) -> None:
-    """Deploys the control API, without waiting until it answers."""
+def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
+    """Deploys the control API, without waiting until it answers.
+
+    On demand, its process starts with the first request, and then keeps running.
+    """
     deployment = serve.deployment(
         name="Api",
-        num_replicas=1,
+        **(_ON_DEMAND if is_on_demand else {"num_replicas": 1}),
         max_ongoing_requests=1_000,  # most of them wait for changes
         max_queued_requests=1_000,
         max_surge_percent=100,  # a new version answers before the old one ends

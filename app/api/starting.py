@@ -65,5 +65,6 @@ def _serve_api(platform: Platform, cluster: Cluster) -> None:
     # Ray reads its settings when it is imported, and only now are they known.
     from tondo.app.api.on_ray import serve_api
 
-    if platform.settings.http.api == "on":
-        serve_api(cluster)
+    http = platform.settings.http
+    if http.api != "off":
+        serve_api(cluster, is_on_demand=http.api == "auto" and http.is_local)

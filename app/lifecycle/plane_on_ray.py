@@ -53,12 +53,13 @@ from tondo.app.store.published_tables import PublishedTables
 from tondo.app.streaming.event_intake import EventWriter
 from tondo.app.streaming.workers import StreamWorkers, hand_over, working_nodes
 from tondo.features.durations import HOUR, MINUTE, SECOND
+from tondo.features.errors import DamagedData
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineReads
 from tondo.serving import on_ray as predictors
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own, Whose
 from tondo.serving.logs import log_as_json
-from tondo.serving.models.desired import DesiredState
+from tondo.serving.models.desired import DesiredState, load_state
 
 _log = logging.getLogger("tondo.control")
 _STATUS_SECONDS = 5.0
@@ -284,14 +285,14 @@ class RayOwnReplicas:
 
     def work(self) -> Work | None:
         """The work of all replicas for each model; None if Serve does not answer."""
-        settings = self.platform.settings.serving
-        replicas = _answer(predictors.busy, settings.places, _STATUS_SECONDS)
+        settings = self.platform.settings
+        replicas = _answer(predictors.busy, settings.serving.places, _STATUS_SECONDS)
         if replicas is None:
             return None
         by_model = Counter[str]()
         for replica in replicas:
             by_model.update(replica)
-        return Work(self.platform.clock.now(), settings.replicas, by_model)
+        return Work(self.platform.clock.now(), settings.fewest_replicas, by_model)
 
 
 def open_predictions(home: str) -> LakePredictions:
@@ -312,19 +313,24 @@ def build_cache(home: str) -> OnlineReads:
     return platform_at(Path(home)).cache_actor_reads()
 
 
-def deploy_serving(platform: Platform, cluster: Cluster) -> None:
-    """Runs the predictor application behind HAProxy, or updates it."""
-    settings = platform.settings
+def start_serve(platform: Platform) -> None:
+    """Starts Serve with its HAProxy, unless it is running."""
+    http = platform.settings.http
     # Serve replaces an HAProxy that was too slow to start; running an application waits for it.
     with suppress(TimeoutError, RayActorError):
-        serve.start(http_options={"host": settings.http.host, "port": settings.http.port})
-    _deploy(platform, cluster.home, settings.serving.places)
+        serve.start(http_options={"host": http.host, "port": http.port})
+
+
+def deploy_serving(platform: Platform, cluster: Cluster) -> None:
+    """Runs the predictor application behind HAProxy, or updates it."""
+    start_serve(platform)
+    _deploy(platform, cluster.home, platform.settings.serving.places)
 
 
 def spread_replicas(platform: Platform) -> bool:
     """Replaces the replicas once a second node has come; returns whether it did."""
     settings = platform.settings.serving
-    is_fixed = settings.max_replicas <= settings.replicas > 1
+    is_fixed = platform.settings.fewest_replicas == settings.most_replicas > 1
     if not is_fixed or len(working_nodes()) < 2 or predictors.are_spread(settings.places):
         return False
     _deploy(platform, str(platform.home.root), settings.places, is_awaited=False)
@@ -346,8 +352,9 @@ def _deploy(
             partial(build_replica, home),
             places,
             are_asked=are_asked,
-            replicas=settings.replicas,
-            max_replicas=settings.max_replicas,
+            replicas=_fewest_replicas(platform),
+            max_replicas=settings.most_replicas,
+            redundant_replicas=settings.redundant_replicas,
             num_cpus=settings.replica_cpus,
             max_in_flight=settings.max_in_flight,
             is_spread=len(working_nodes()) > 1,
@@ -360,6 +367,15 @@ def _deploy(
         lines = [line for message in messages for line in message.splitlines() if "Error: " in line]
         what = f"the prediction service did not start: {lines[-1].strip() if lines else error}"
         raise Unavailable(what, "Run tondo doctor.") from error
+
+
+def _fewest_replicas(platform: Platform) -> int:
+    """Important models that are already deployed need not wait for the autoscaler."""
+    with suppress(DamagedData):  # the replicas report it
+        state = load_state(platform.home.serving_state)
+        if state is not None and state.has_important_model:
+            return platform.settings.serving.redundant_replicas
+    return platform.settings.fewest_replicas
 
 
 def serving_is_up(places: Iterable[int]) -> bool:

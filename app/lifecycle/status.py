@@ -200,8 +200,7 @@ def _control(live: Live) -> Row:
 
 
 def _serving(platform: Platform, live: Live) -> Iterator[Row]:
-    settings = platform.settings.serving
-    least, most = settings.replicas, max(settings.replicas, settings.max_replicas)
+    least, most = platform.settings.fewest_replicas, platform.settings.serving.most_replicas
     desired = str(least) if most == least else f"{least} to {most}"
     for place, (state, running) in live.serving.items():
         name = f"predictor replicas, tier {place}" if place else "predictor replicas"

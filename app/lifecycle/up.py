@@ -236,7 +236,7 @@ def _bring_up(platform: Platform, cluster: Cluster, report: Report) -> None:
     Raises Unavailable if one of them does not start.
     """
     from tondo.actors.control.loop import start_control
-    from tondo.app.lifecycle.plane_on_ray import build_plane, deploy_serving
+    from tondo.app.lifecycle.plane_on_ray import build_plane, deploy_serving, start_serve
 
     if cluster.owned:
         await_head(platform.home.ray_log, cluster)
@@ -247,6 +247,7 @@ def _bring_up(platform: Platform, cluster: Cluster, report: Report) -> None:
     build = partial(build_plane, cluster.home)
     interval_s, placed = platform.settings.control.interval_s, beside(platform.home)
     actor = start_control(build, interval_s=interval_s, placed=placed)
+    start_serve(platform)  # while the actor starts
     try:
         ray.get(actor.status.remote(), timeout=_PREPARED_SECONDS)
     except Exception as error:

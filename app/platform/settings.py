@@ -100,11 +100,16 @@ class HttpSettings(_Group):
     host: str
     port: Port
     auth: Annotated[Literal["on", "off"], BeforeValidator(_switch)]
-    api: Annotated[Literal["on", "off"], BeforeValidator(_switch)]
+    api: Annotated[Literal["auto", "on", "off"], BeforeValidator(_switch)]
+
+    @property
+    def is_local(self) -> bool:
+        """Whether only this machine is served, so that `auto` starts processes on demand."""
+        return self.host in LOOPBACK
 
     @model_validator(mode="after")
     def _open_only_on_loopback(self) -> HttpSettings:
-        if self.auth == "off" and self.host not in LOOPBACK:
+        if self.auth == "off" and not self.is_local:
             raise ValueError(f"auth: off is allowed on loopback only, not on host {self.host}")
         return self
 
@@ -156,7 +161,7 @@ class MetricsSettings(PortSettings):
 class ServingSettings(_Group):
     """Predictor replicas, their log, and HAProxy's ports."""
 
-    replicas: Annotated[int, Field(ge=1)]
+    replicas: Annotated[int, Field(ge=1)] | Literal["auto"]
     max_replicas: Annotated[int, Field(ge=0)]
     replica_cpus: Annotated[float, Field(gt=0)]
     max_in_flight: Annotated[int, Field(ge=1)]
@@ -176,9 +181,19 @@ class ServingSettings(_Group):
         """The groups of replicas: the shared ones (0), and each tier that has its own."""
         return (0, *sorted({int(tier) for tier in self.own_tiers.split(",") if tier}))
 
+    @property
+    def redundant_replicas(self) -> int:
+        """The fewest replicas of a group that serves a model of tier 1 or 2."""
+        return 2 if self.replicas == "auto" else self.replicas
+
+    @property
+    def most_replicas(self) -> int:
+        """The most replicas of a group."""
+        return max(self.redundant_replicas, self.max_replicas)
+
     @model_validator(mode="after")
     def _room_for_every_replica(self) -> ServingSettings:
-        needed = max(self.replicas, self.max_replicas) * len(self.places)
+        needed = self.most_replicas * len(self.places)
         if self.last_replica_port - self.first_replica_port < needed - 1:
             raise ValueError(
                 f"ports {self.first_replica_port} to {self.last_replica_port} are too few for "
@@ -380,6 +395,12 @@ class Settings(_Group):
     training: TrainingSettings
     models: ModelSettings
     bench: BenchSettings
+
+    @property
+    def fewest_replicas(self) -> int:
+        """The fewest replicas of a group that has no model of tier 1 or 2."""
+        is_on_demand = self.serving.replicas == "auto" and self.http.is_local
+        return 1 if is_on_demand else self.serving.redundant_replicas
 
     @model_validator(mode="after")
     def _all_or_nothing_shared(self) -> Settings:
@@ -587,7 +608,7 @@ def _with_environment(data: dict[str, Any], environ: Mapping[str, str]) -> dict[
 
 def _settings_error(error: ValidationError) -> SettingsError:
     first = error.errors()[0]
-    key, value = ".".join(str(part) for part in first["loc"]), first.get("input")
+    key, value = ".".join(str(part) for part in first["loc"][:2]), first.get("input")
     variable = next((v for v, known in variables().items() if known == key), "")
     shown = "" if isinstance(value, Mapping | BaseModel) else f" = {value!r}"
     alternative = f", or set {variable}" if variable else ""

@@ -34,7 +34,7 @@ def up(
     say(started)
     cluster = platform().cluster()
     if cluster is not None:
-        if platform().settings.http.api == "on":
+        if platform().settings.http.api != "off":
             note("for the pages: tondo console")
         variables = cluster.for_rays_commands.items()
         exported = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)

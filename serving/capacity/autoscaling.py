@@ -13,6 +13,8 @@ from typing import Any
 
 METRIC = "tondo_busy_share"
 """The metric that replicas report: the seconds of work that they receive per second."""
+IMPORTANT = "tondo_has_important_model"
+"""What they report besides: 1 if they have a model of tier 1 or 2."""
 SHARE = 0.6
 """The target load of a replica, as a share of one core. The rest is for bursts of requests."""
 
@@ -49,11 +51,15 @@ def _lately(wishes: Wishes, since: float) -> list[int]:
 
 
 class ByBusyTime:
-    """An autoscaling policy for Serve. Delays are in seconds."""
+    """An autoscaling policy for Serve. Delays are in seconds.
 
-    def __init__(self, up_s: float = 10.0, down_s: float = 300.0) -> None:
+    Important models get at least ``redundant`` replicas, so that they survive the loss of one.
+    """
+
+    def __init__(self, up_s: float = 10.0, down_s: float = 300.0, redundant: int = 0) -> None:
         self._up_s = up_s
         self._down_s = down_s
+        self._redundant = redundant
 
     def __call__(self, seen: Any) -> tuple[int, dict[str, Any]]:
         """The number of replicas and the new policy state, from an ``AutoscalingContext``."""
@@ -62,6 +68,8 @@ class ByBusyTime:
         if not busy:
             return there, seen.policy_state  # no replica has reported yet
         least, most = seen.capacity_adjusted_min_replicas, seen.capacity_adjusted_max_replicas
+        if any(seen.aggregated_metrics.get(IMPORTANT, {}).values()):
+            least = max(least, self._redundant)
         # A restarted controller has no history, and assumes that the current number was needed.
         before = seen.policy_state.get("wishes") or [(now, there)]
         wish = needed(sum(busy.values()), least, most)

@@ -62,6 +62,11 @@ class DesiredState:
     policies: tuple[ServingPolicy, ...] = ()
     splits: tuple[Split, ...] = ()
 
+    @property
+    def has_important_model(self) -> bool:
+        """Whether a model is of tier 1 or 2, and must survive the loss of a replica."""
+        return any(model.tier <= 2 for model in self.models)
+
     def data(self) -> dict[str, Any]:
         """Converts it to JSON data."""
         return {

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.csv as csv
 import pytest
 
-from tests.installation import ROOT, Installation, installed
+from tests.installation import REPLICA, ROOT, Installation, installed, wait_until
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1200)]
 
@@ -113,6 +113,19 @@ def test_the_first_screen_leads_to_an_answer(shop: Installation, printed: list[s
     printed = _typed(shop, f"python - <<'EOF'\n{chr(10).join(_readme('python'))}\nEOF")
     assert "this_returned__hour" in printed  # pandas leaves out columns in the middle
     assert "'level': 0" in printed
+
+
+def test_processes_start_when_they_are_needed(shop: Installation, printed: list[str]) -> None:
+    """The control API with its first request, a second replica for a model of tier 2."""
+    api = "ServeReplica:tondo-api:Api"
+    assert (len(shop.pids(REPLICA)), len(shop.pids(api))) == (1, 0)
+    with shop.client() as client:
+        assert client.get("/api/v1/me", timeout=120).status_code == 200
+    assert len(shop.pids(api)) == 1
+    project = shop.folder / "project.yaml"
+    project.write_text(f"{project.read_text()}spec: {{tier: 2}}\n")
+    shop.tondo("apply", ".", "--yes")
+    wait_until(lambda: len(shop.pids(REPLICA)) == 2, 180, "a second replica runs")
 
 
 def test_it_trains_by_rays_own_job_command(shop: Installation, printed: list[str]) -> None:

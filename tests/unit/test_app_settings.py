@@ -211,3 +211,22 @@ def test_a_restart_applies_what_it_can(tmp_path: Path) -> None:
     assert (new.serving.replicas, new.serving.log_rate) == (3, 0.5)
     assert (new.http.port, new.online.store) == (running.http.port, "embedded")
     assert changed_settings(new, None, {}) == (new, [], [])
+
+
+@pytest.mark.parametrize(
+    ("variables", "counts"),
+    [
+        ({}, (1, 2, 2)),
+        ({"TONDO_SERVING_MAX_REPLICAS": "4"}, (1, 2, 4)),
+        ({"TONDO_HTTP_HOST": "0.0.0.0"}, (2, 2, 2)),
+        ({"TONDO_SERVING_REPLICAS": "1"}, (1, 1, 1)),
+        ({"TONDO_SERVING_REPLICAS": "3"}, (3, 3, 3)),
+    ],
+)
+def test_only_a_local_platform_starts_with_one_replica(
+    variables: dict[str, str], counts: tuple[int, int, int]
+) -> None:
+    """The fewest, the fewest for important models, and the most. A number means what it says."""
+    settings = load_settings(None, variables)
+    serving = settings.serving
+    assert (settings.fewest_replicas, serving.redundant_replicas, serving.most_replicas) == counts

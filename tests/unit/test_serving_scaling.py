@@ -13,7 +13,7 @@ import pytest
 from tests.unit.test_serving_admission import Door
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.serving.capacity import autoscaling as scaling
-from tondo.serving.capacity.autoscaling import METRIC, ByBusyTime
+from tondo.serving.capacity.autoscaling import IMPORTANT, METRIC, ByBusyTime
 from tondo.serving.capacity.busy import BUSY, BusyShare, share
 from tondo.serving.errors import Overloaded
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
@@ -23,16 +23,16 @@ class Scaled:
     """Replicas that a policy scales, asked as Serve's controller asks it: with busy times."""
 
     def __init__(self, replicas: int = 1, least: int = 1, most: int = 8) -> None:
-        self.policy, self.state = ByBusyTime(up_s=10, down_s=60), dict[str, Any]()
+        self.policy, self.state = ByBusyTime(up_s=10, down_s=60, redundant=2), dict[str, Any]()
         self.replicas, self.bounds, self.now = replicas, (least, most), 1_000.0
 
-    def after(self, seconds: float, *busy: float) -> int:
+    def after(self, seconds: float, *busy: float, important: float = 0.0) -> int:
         """The number of replicas, some time later, when they report to be so busy."""
         self.now += seconds
         seen = SimpleNamespace(
             target_num_replicas=self.replicas,
             current_time=self.now,
-            aggregated_metrics={METRIC: dict(enumerate(busy))} if busy else {},
+            aggregated_metrics={METRIC: dict(enumerate(busy)), IMPORTANT: {0: important}},
             capacity_adjusted_min_replicas=self.bounds[0],
             capacity_adjusted_max_replicas=self.bounds[1],
             policy_state=self.state,
@@ -50,6 +50,13 @@ def test_load_adds_replicas_and_its_end_takes_them_away() -> None:
     assert scaled.after(2, 0.0, 0.0, 0.0) == 1
     scaled.after(1, 99.0)
     assert scaled.after(10, 99.0) == 8
+
+
+def test_an_important_model_gets_a_second_replica_without_load() -> None:
+    """The replica is removed again some time after the model."""
+    scaled = Scaled()
+    assert [scaled.after(seconds, 0.0, important=1.0) for seconds in (1, 10, 600)] == [1, 2, 2]
+    assert [scaled.after(seconds, 0.0, 0.0) for seconds in (1, 58, 2)] == [2, 2, 1]
 
 
 def test_who_says_nothing_changes_nothing() -> None:
