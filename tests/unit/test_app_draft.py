@@ -14,6 +14,9 @@ import pyarrow.csv as csv
 import pytest
 
 from tests.conftest import Tondo
+from tondo import open as open_store
+from tondo.app.projects.draft.project import draft_project
+from tondo.features.reading.format import Format
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 RANDOM = np.random.default_rng(5)
@@ -134,3 +137,23 @@ def test_what_cannot_be_decided_is_asked_for(
     done = tondo("init", tmp_path / "shop", "--data", tmp_path, *options)
     assert (done.code != 0, what in done.err) == (True, True), done.err
     assert not (tmp_path / "shop").exists()
+
+
+def test_training_names_an_id_that_grows_with_the_outcome(tmp_path: Path) -> None:
+    """``init`` leaves it out; if someone adds it again, the run and its page have the evidence."""
+    number = np.arange(1_000)
+    rows = {"row": RANDOM.permutation(number) / 7, "number": number}
+    rows["lost"] = number + RANDOM.normal(0, 200, 1_000) > 500
+    csv.write_csv(pa.table(rows), tmp_path / "cases.csv")
+    project = tmp_path / "shop"
+    decided = draft_project(project, "shop", [tmp_path / "cases.csv"], "lost", format=Format())
+    assert "number differs in every row" in "".join(decided)
+    file = project / "definitions.py"
+    text = file.read_text().replace("request={", 'request={"number": int,')
+    file.write_text(text.replace("features={", 'features={"number": f.col("number"),'))
+    store = open_store()
+    store.apply(project)
+    store.ingest("cases", tmp_path / "cases.csv")
+    done = store.train("shop.lost", local=True, rounds=5)
+    assert "number differs in every row" in "".join(done["remarks"])
+    assert "number differs in every row" in Path(done["page"]).read_text()

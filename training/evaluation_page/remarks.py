@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from tondo.features.facts import ARRIVED
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
-from tondo.training.leaks import TOO_GOOD, leak
+from tondo.training.leaks import TOO_GOOD, is_named_like_an_id, leak
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import feature_names, inputs_of
@@ -42,7 +42,10 @@ def _of_features(dataset: Dataset, package: Package) -> Iterator[str]:
         values = train.matrix[some, place]
         # What is known of the past is right by construction, unless it is as good as the outcome.
         limit = TOO_GOOD if name.partition(":")[0] in asked else _SAME
-        if values.shape[1] == 1 and (why := leak(name, values[:, 0], outcome, limit=limit)):
+        if values.shape[1] != 1:
+            continue
+        is_id = is_named_like_an_id(name) and len(np.unique(values)) == len(values)
+        if why := leak(name, values[:, 0], outcome, is_id=is_id, limit=limit):
             yield (
                 f"{why}. Is it known before the outcome is? If not, the model will be far worse in "
                 "production than here."

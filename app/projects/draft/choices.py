@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
@@ -16,7 +15,7 @@ from tondo.app.projects.draft.outcomes import Outcome, outcome_of
 from tondo.app.projects.draft.tables import SERIES, Column, Table
 from tondo.features.durations import DAY, HOUR
 from tondo.features.naming import did_you_mean
-from tondo.training.leaks import leak
+from tondo.training.leaks import is_named_like_an_id, leak
 from tondo.training.package.arrays import Floats
 
 _WINDOWS = (90 * DAY, 30 * DAY, 7 * DAY, DAY, HOUR)
@@ -33,7 +32,6 @@ _SAME = 0.5
 _MOST_TOGETHER, _APART, _KNOWN = 6, 0.95, 0.98
 """The most columns that together identify rows, the share of rows that they tell apart, and the
 share in which each of them is known."""
-_ID = re.compile(r"(^|_)(id|key|code|no|nr|num|number|uuid|sku)$|num$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +166,7 @@ def _is_id(column: Column) -> bool:
         return column.dtype == "str"
     ends = pc.min_max(column.values).as_py()
     is_count = ends["max"] - ends["min"] == column.distinct - 1
-    return is_count or bool(_ID.search(column.name))
+    return is_count or is_named_like_an_id(column.name)
 
 
 def _comes_with(column: Column, outcome: Column) -> bool:
@@ -220,7 +218,7 @@ def _own_histories(
 def _is_about(column: Column) -> bool:
     """Whether a column says what a row is about, such as a customer."""
     repeats = 1 < column.distinct <= column.known / _FEWEST_EVENTS
-    return column.is_key and repeats and bool(_ID.search(column.name))
+    return column.is_key and repeats and is_named_like_an_id(column.name)
 
 
 def _series(table: Table, columns: Sequence[str], time: str) -> tuple[str, ...]:
@@ -230,7 +228,7 @@ def _series(table: Table, columns: Sequence[str], time: str) -> tuple[str, ...]:
     keys = [
         name for name in columns if table.columns[name].is_key and table.columns[name].distinct > 1
     ]
-    keys.sort(key=lambda name: (not _ID.search(name), table.columns[name].dtype != "str"))
+    keys.sort(key=lambda name: (not is_named_like_an_id(name), table.columns[name].dtype != "str"))
     for count in (1, 2, 3):
         for names in itertools.combinations(keys, count):
             rows = pa.table({name: table.columns[name].values for name in (*names, time)})
