@@ -20,6 +20,7 @@ from tondo.genai_gateway.money.allowance import Allowance
 from tondo.genai_gateway.money.layer import Metered
 from tondo.genai_gateway.money.ledger import Ledger
 from tondo.genai_gateway.money.price_data import PriceTable
+from tondo.genai_gateway.money.tokens import open_tokenizer
 from tondo.genai_gateway.prompts.calling import HttpFeatures, StoredPrompts
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.providers.adapter import Adapter
@@ -57,6 +58,10 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
         p.name: _backend(p, upstreams[p.private], clock, config.minilm_folder)
         for p in config.providers
     }
+    for route in config.routes.values():
+        for target in route.targets:
+            if target.tokenizer:
+                open_tokenizer(target.tokenizer)
     allowance = Allowance(parts.ledger, parts.replica, clock)
     dispatch = Dispatch(backends, clock)
     cached = Cached(dispatch, MemoryCache(clock), clock)

@@ -187,6 +187,7 @@ def _target(fields: Fields) -> Target:
         priority=fields.integer("priority", least=0) or 0,
         context_tokens=fields.integer("context_tokens", least=1) or 0,
         lacks=lacks,
+        tokenizer=fields.text("tokenizer", ""),
     )
     _done(fields)
     return target

@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable
-from typing import Literal
+from functools import cache
+from typing import TYPE_CHECKING, Literal
 
 import orjson
 
@@ -23,6 +24,10 @@ from tondo.genai_gateway.conversation import (
     Tool,
     ToolCall,
 )
+from tondo.genai_gateway.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from tokenizers import Tokenizer
 
 # No tokenizer produces more tokens than there are bytes; a message adds a few special tokens.
 _TOKENS_PER_MESSAGE = 16
@@ -63,27 +68,52 @@ def most_tokens(request: ChatRequest | EmbeddingRequest, window: int = 0) -> int
         sum(len(text_of(part).encode()) + _TOKENS_PER_MESSAGE for part in words)
         + _most_seen(media, window)
         + _TOKENS_PER_MESSAGE * (len(request.messages) + 1)
-        + sum(_tool_bytes(tool) for tool in request.tools)
+        + sum(len(_tool_text(tool).encode()) + _TOKENS_PER_TOOL for tool in request.tools)
         + (len(orjson.dumps(dict(request.output.schema))) if request.output else 0)
         + (len(orjson.dumps(dict(request.extra))) if request.extra else 0)
     )
 
 
-def estimated_tokens(request: ChatRequest | EmbeddingRequest) -> int:
-    """An estimate of the tokens of the input, with a quarter of the upper bound for media."""
+def estimated_tokens(request: ChatRequest | EmbeddingRequest, tokenizer: str = "") -> int:
+    """An estimate of the tokens of the input, with a quarter of the upper bound for media.
+
+    The text of a chat is counted by ``tokenizer``, if that names one.
+    """
     if isinstance(request, RerankRequest):
         query, *documents = (likely_tokens(str(text)) for text in request.inputs)
         return query * len(documents) + sum(documents)
     if isinstance(request, EmbeddingRequest):
         return sum(likely_tokens(i) if isinstance(i, str) else len(i) for i in request.inputs)
-    return estimated_words(request) + _most_seen(_apart(request)[1]) // _BYTES_PER_TOKEN
+    return estimated_words(request, tokenizer) + _most_seen(_apart(request)[1]) // _BYTES_PER_TOKEN
 
 
-def estimated_words(request: ChatRequest) -> int:
-    """An estimate for the text alone."""
-    text = sum(likely_tokens(text_of(part)) for part in _apart(request)[0])
-    tools = sum(_tool_bytes(tool) - _TOKENS_PER_TOOL for tool in request.tools)
-    return text + -(-tools // _BYTES_PER_TOKEN) + 4 * len(request.messages)
+def estimated_words(request: ChatRequest, tokenizer: str = "") -> int:
+    """The same for the text alone, with four tokens for the frame of each message."""
+    texts = [*map(text_of, _apart(request)[0]), *map(_tool_text, request.tools)]
+    frames = 4 * len(request.messages)
+    if not tokenizer:
+        return sum(map(likely_tokens, texts)) + frames
+    encoded = open_tokenizer(tokenizer).encode_batch_fast(texts, add_special_tokens=False)
+    return sum(map(len, encoded)) + frames
+
+
+@cache
+def open_tokenizer(name: str) -> Tokenizer:
+    """A tokenizer by its file or its model's name on Hugging Face. Raises ConfigurationError."""
+    from tokenizers import Tokenizer
+
+    try:
+        load = Tokenizer.from_file if name.startswith("/") else Tokenizer.from_pretrained
+        tokenizer = load(name)
+    except Exception as error:  # the library has no classes of its own
+        reason = str(error).partition("\n")[0]
+        raise ConfigurationError(
+            f"the tokenizer {name} cannot be loaded: {reason}",
+            "Give the absolute path of a tokenizer.json, or the name of a model on Hugging Face.",
+        ) from None
+    tokenizer.no_truncation()
+    tokenizer.no_padding()
+    return tokenizer
 
 
 def likely_tokens(text: str) -> int:
@@ -141,8 +171,8 @@ def _most_of(medium: Media, window: int) -> int:
     return TOKENS_PER_MEDIUM + len(medium.data) // _BYTES_PER_TOKEN + beside
 
 
-def _tool_bytes(tool: Tool | Opaque) -> int:
+def _tool_text(tool: Tool | Opaque) -> str:
     if isinstance(tool, Opaque):
-        return len(orjson.dumps(tool.data)) + _TOKENS_PER_TOOL
-    schema = len(orjson.dumps(dict(tool.parameters))) if tool.parameters else 0
-    return len(tool.name) + len(tool.description.encode()) + schema + _TOKENS_PER_TOOL
+        return text_of(tool)
+    schema = orjson.dumps(dict(tool.parameters)).decode() if tool.parameters else ""
+    return tool.name + tool.description + schema

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
+from itertools import count
 
 import orjson
 
@@ -265,10 +267,15 @@ class ResponsesReader(StreamReader):
     def __init__(self) -> None:
         self._tools: dict[int | str, int] = {}
         self._part_starts = self._length = 0
+        self._numbering: _Numbering | None = None
 
     def feed(self, event: bytes, data: bytes) -> Iterator[Event]:
         body = orjson.loads(data)
         kind = body["type"]
+        if kind == "response.created" and "output" not in body["response"]:
+            self._numbering = _Numbering()
+        if self._numbering is not None:
+            self.amended = orjson.dumps(self._numbering.complete(body))
         if kind == "response.output_text.delta":
             self._length += len(body["delta"])
             yield TextDelta(body["delta"])
@@ -319,10 +326,37 @@ class ResponsesReader(StreamReader):
             yield UsageReported(openai_usage(response["usage"], RESPONSES))
 
 
+class _Numbering:
+    """Adds the numbers that llama.cpp leaves out of events, and that OpenAI's clients rely on."""
+
+    def __init__(self) -> None:
+        self._events = count()
+        self._items: dict[str, int] = {}
+        self._parts = Counter[str]()
+
+    def complete(self, body: Json) -> Json:
+        """An event with its place in the stream, and that of its item and its part."""
+        added: Json = {"sequence_number": next(self._events)}
+        if "response" in body:
+            return {**added, **body, "response": {"output": [], **body["response"]}}
+        if item := _item_id(body):
+            added["output_index"] = self._items.setdefault(item, len(self._items))
+            self._parts[item] += body["type"] == "response.content_part.added"
+        if "item_id" in body and "function_call" not in body["type"]:
+            added["content_index"] = max(self._parts[item] - 1, 0)
+        return {**added, **body}
+
+
 def _place(body: Json) -> int | str:
     """What tells an item from others: its number, or its id if the server does not number them."""
     number: int | None = body.get("output_index")
-    return str(body.get("item_id") or body["item"]["id"]) if number is None else number
+    return _item_id(body) if number is None else number
+
+
+def _item_id(body: Json) -> str:
+    """The id of the item that an event is about; llama.cpp's calls have only that of the call."""
+    item = body.get("item") or {}
+    return str(body.get("item_id") or item.get("id") or item.get("call_id") or "")
 
 
 def _is_streamed(item: Json) -> bool:

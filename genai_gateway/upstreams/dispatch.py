@@ -72,7 +72,10 @@ class Dispatch:
     async def __call__(self, exchange: Exchange) -> Reply:
         """The reply of the first target that answers. Raises UpstreamFailed, CannotTranslate."""
         route = exchange.route
-        targets = capable(route, exchange.request)
+        if any(target.tokenizer for target in route.targets):  # a long text takes seconds
+            targets = await asyncio.to_thread(capable, route, exchange.request)
+        else:
+            targets = capable(route, exchange.request)
         limit = Deadline(route.timeouts.total(exchange.request.stream))
         chance = _of_conversation(exchange.request) or self._chance
 
@@ -111,12 +114,14 @@ class Dispatch:
         return answer
 
     async def count(self, route: Route, request: ChatRequest) -> int:
-        """The tokens of a request, counted by the first target's provider or else estimated."""
+        """The tokens of a request, by the first target's provider or tokenizer, else estimated."""
         target = route.targets[0]
         backend, limit = self._backends[target.provider], Deadline(route.timeouts.first_token_s)
         work = backend.count(request, target.model)
         counted = await limit.within(work, limit.left_s, "for a count")
-        return estimated_tokens(request) if counted is None else counted
+        if counted is None:
+            return await asyncio.to_thread(estimated_tokens, request, target.tokenizer)
+        return counted
 
     async def _try(
         self,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 
@@ -59,6 +59,7 @@ class Target:
     priority: int = 0
     context_tokens: int = 0
     lacks: frozenset[str] = frozenset()
+    tokenizer: str = ""
 
     @property
     def name(self) -> str:
@@ -141,7 +142,8 @@ def capable(route: Route, request: ChatRequest) -> tuple[Target, ...]:
     if not any(target.lacks or target.context_tokens for target in route.targets):
         return route.targets
     # Only text is counted: the tokens of media are a guess, which must not exclude a target.
-    needs, tokens = needs_of(request), estimated_words(request)
+    tokenizers = {target.tokenizer for target in route.targets if target.context_tokens}
+    needs, tokens = needs_of(request), {name: estimated_words(request, name) for name in tokenizers}
     fit = tuple(t for t in route.targets if not (t.lacks & needs) and _fits(t, tokens))
     if fit:
         return fit
@@ -151,8 +153,9 @@ def capable(route: Route, request: ChatRequest) -> tuple[Target, ...]:
             f"no target of {route.name} supports {', '.join(sorted(lacking))}",
             "Change the request, or use another model.",
         )
+    fewest = min(tokens.values())
     raise CannotTranslate(
-        f"the request has about {tokens:,} tokens, too many for every target of {route.name}",
+        f"the request has about {fewest:,} tokens, too many for every target of {route.name}",
         "Shorten the conversation.",
         "messages",
     )
@@ -170,5 +173,5 @@ def needs_of(request: ChatRequest) -> frozenset[str]:
     return frozenset(needs)
 
 
-def _fits(target: Target, tokens: int) -> bool:
-    return not target.context_tokens or tokens <= target.context_tokens
+def _fits(target: Target, tokens: Mapping[str, int]) -> bool:
+    return not target.context_tokens or tokens[target.tokenizer] <= target.context_tokens

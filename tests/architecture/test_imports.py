@@ -81,6 +81,7 @@ ONLY_HERE_MAY = {
     "genai_gateway/guardrails/entities": {"presidio_analyzer"},
     "genai_gateway/guardrails/schema": {"jsonschema", "referencing"},
     "genai_gateway/money/redis": {"redis"},
+    "genai_gateway/money/tokens": {"tokenizers"},
     "genai_gateway/embedder": {"huggingface_hub", "numpy", "onnxruntime", "tokenizers"},
     "genai_gateway/on_ray": {"ray"},
     "genai_gateway/testing": {"uvloop"},

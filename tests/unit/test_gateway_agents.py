@@ -189,7 +189,12 @@ def test_items_without_numbers_are_told_apart_by_their_ids(path: str) -> None:
     (got,), asked = exchange(events, path, body | {"stream": True}, schema="openai-responses")
     assert (got.status, len(asked)) == (200, 1)
     if path == "responses":
-        assert got.body == b"".join(events)
+        passed = [event for _, event in got.events()]
+        sent = [orjson.loads(event.partition(b"data: ")[2]) for event in events]
+        assert [event.pop("output_index") for event in passed[1:-1]] == [0, 1, 0, 1, 0, 1]
+        assert [event.pop("sequence_number") for event in passed] == [*range(8)]
+        assert passed[0]["response"].pop("output") == []
+        assert passed == sent
         return
     texts = {0: "", 1: ""}
     for _, event in got.events():
