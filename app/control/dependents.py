@@ -50,10 +50,17 @@ def named_in(resource: Resource) -> tuple[str, str] | None:
     """The kind that a resource names in its spec, and the name, which can be a pattern."""
     if resource.kind not in NAMED:
         return None
-    kind, field = NAMED[resource.kind]
-    if resource.kind == "Rule" and resource.spec.get("when", DRIFT) != DRIFT:
-        kind = "ModelFamily"
+    kind, field = naming_field(resource)
     return kind, str(resource.spec[field])
+
+
+def naming_field(resource: Resource) -> tuple[str, str]:
+    """The kind that a resource of a kind in ``NAMED`` names, and the field of its spec."""
+    if resource.kind == "Rule" and resource.spec.get("when", DRIFT) != DRIFT:
+        return "ModelFamily", "given"
+    if resource.kind == "Schedule" and resource.spec.get("view"):
+        return "FeatureView", "view"
+    return NAMED[resource.kind]
 
 
 NAMED = {
@@ -63,7 +70,7 @@ NAMED = {
     "Rule": ("Monitor", "given"),
     "Schedule": ("ModelFamily", "family"),
 }
-"""The kind that a resource names in a field of its spec, and that field."""
+"""The kind that a resource usually names in a field of its spec, and that field."""
 
 
 def _views(names: Iterable[str]) -> set[str]:

@@ -49,7 +49,7 @@ _REFERENCES: Mapping[str, Mapping[str, str]] = {
     "ModelFamily": {"service": "FeatureService"},
     "Monitor": {"family": "ModelFamily"},
     "Rule": {"given": "Monitor"},
-    "Schedule": {"family": "ModelFamily"},
+    "Schedule": {"family": "ModelFamily", "view": VIEW},
 }
 """The fields of each kind that name something, and what."""
 
@@ -213,7 +213,7 @@ class _Renaming:
         for field, space in _REFERENCES.get(resource.kind, {}).items():
             if resource.kind == "Rule" and spec.get("when", DRIFT) != DRIFT:
                 space = "ModelFamily"
-            if spec[field] and not is_pattern(spec[field]):
+            if spec.get(field) and not is_pattern(spec[field]):
                 spec[field] = self._meant(space, spec[field])
         if resource.kind == "Chain":
             spec["model"] = self._own(MODEL, spec["model"] or resource.name)

@@ -422,10 +422,11 @@ class ScheduleSpec(Spec):
     ``upstream`` names families, or their aliases as ``family@alias``. ``cool_down`` is the least
     time between a run and the next one for a change. A time that passed while the platform was down
     or the last run was still going on is ``missed``: the schedule makes up for the last of them, or
-    skips them.
+    skips them. A schedule with a ``view`` in place of a family materializes that view by ``cron``.
     """
 
-    family: Name
+    family: str = ""
+    view: str = ""
     cron: Cron = ""
     timezone: Zone = "UTC"
     new_data: bool = False
@@ -437,6 +438,12 @@ class ScheduleSpec(Spec):
 
     @model_validator(mode="after")
     def _has_a_reason(self) -> ScheduleSpec:
+        if bool(self.family) == bool(self.view):
+            raise ValueError("set either family, to train it, or view, to materialize it")
+        if self.view and (self.new_data or self.upstream or self.promote or self.settings):
+            raise ValueError("new_data, upstream, promote and settings need a family")
+        if self.view and not self.cron:
+            raise ValueError("it never materializes: set cron")
         if not (self.cron or self.new_data or self.upstream):
             raise ValueError("it never trains: set cron, new_data or upstream")
         if self.family in [read_reference(name)[0] for name in self.upstream]:

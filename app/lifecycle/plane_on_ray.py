@@ -33,6 +33,7 @@ from tondo.app.lifecycle.head import haproxy_binary
 from tondo.app.lifecycle.outages import Outages
 from tondo.app.lifecycle.replica import build_replica
 from tondo.app.lifecycle.schedules import Schedules
+from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models.training import begin_once, start
 from tondo.app.models.validation import PackageValidator
 from tondo.app.monitoring.regular_checks import RegularChecks
@@ -41,7 +42,7 @@ from tondo.app.monitoring.served_rows import keep_inputs
 from tondo.app.monitoring.takeover import unfamiliar_inputs
 from tondo.app.platform.cluster import NAMESPACE, Cluster, actor_names
 from tondo.app.platform.compose import Platform, platform_at
-from tondo.app.platform.jobs import forget, open_jobs, submit
+from tondo.app.platform.jobs import failure, forget, open_jobs, submit
 from tondo.app.platform.other_nodes import Follower, Publisher, disown, keep, without_home
 from tondo.app.platform.work import Desk
 from tondo.app.rules.happenings import Registry
@@ -126,6 +127,7 @@ def _chores(platform: Platform, catalog: Catalog, gallery: Registry, outages: Ou
             "AdaptExperiment": (_OFTEN, adaptations),
             "CheckRollout": (MINUTE, Rollouts(catalog, clock, partial(check_rollout, platform))),
             "BeginRun": (_OFTEN, schedules),
+            "Materialize": (_OFTEN, ViewSchedules(catalog, clock, RayMaterializations(platform))),
             "ReadOutcomes": (_OFTEN, partial(read_outcomes, platform, levels)),
             "KeepInputs": (5 * MINUTE, partial(keep_inputs, platform)),
             "RemoveOldWork": (HOUR, Desk(platform.home.work).tidy),
@@ -169,6 +171,22 @@ def check_rollout(platform: Platform, name: str) -> bool:
 def adapt_experiment(platform: Platform, name: str) -> bool:
     """Starts the job that adapts an experiment, unless one is running; returns whether it did."""
     return _start_alone(platform, "experiment", name, ["experiment", "adapt", name])
+
+
+@dataclass(frozen=True, slots=True)
+class RayMaterializations:
+    """Implements Materializations: one job at a time."""
+
+    platform: Platform
+
+    def start(self, view: str) -> bool:
+        """Starts the job for a view, unless another one is running; returns whether it did."""
+        return _start_alone(self.platform, "materialize", view, ["features", "materialize", view])
+
+    def failure(self, view: str) -> str | None:
+        """Why the last job for a view failed; "" if it succeeded, None if it has not ended."""
+        cluster = self.platform.cluster()
+        return None if cluster is None else failure(cluster, f"materialize-{view}")
 
 
 def _start_alone(platform: Platform, kind: str, subject: str, command: list[str]) -> bool:

@@ -46,7 +46,7 @@ _log = logging.getLogger("tondo.control")
 
 @dataclass(frozen=True, slots=True)
 class Schedules:
-    """Looks after all schedules at each call; ``start`` starts a training job."""
+    """Looks after the schedules of models at each call; ``start`` starts a training job."""
 
     platform: Platform
     catalog: Catalog
@@ -55,7 +55,8 @@ class Schedules:
     def __call__(self) -> bool:
         """Begins the runs that are due; returns whether there was one."""
         quotas = TrainingQuotas(self.platform)
-        return sum(self._try(each, quotas) for each in self.catalog.list("Schedule")) > 0
+        training = [each for each in self.catalog.list("Schedule") if each.resource.spec["family"]]
+        return sum(self._try(each, quotas) for each in training) > 0
 
     def _try(self, schedule: Stored, quotas: TrainingQuotas) -> bool:
         try:
@@ -75,7 +76,7 @@ class Schedules:
         runs.sort(key=lambda run: run.created_at)
         running = next((run.resource.name for run in runs if run.status.phase in OPEN), "")
         begun = [run for run in runs if run.status.detail.get("by") == schedule.resource.address]
-        due = _due(schedule, spec, now)
+        due = due_time(schedule, spec, now)
         decision = decide_by_time(spec, due, running, now)
         is_timed = not isinstance(decision, Wait)
         if isinstance(decision, Wait) and not running:
@@ -156,7 +157,7 @@ class Schedules:
             self.catalog.set_status("Run", name, status)
 
 
-def _due(schedule: Stored, spec: ScheduleSpec, now: int) -> int | None:
+def due_time(schedule: Stored, spec: ScheduleSpec, now: int) -> int | None:
     """The next time that has not been dealt with; a changed schedule begins anew."""
     if not spec.cron:
         return None

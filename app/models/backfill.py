@@ -58,6 +58,9 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
     with platform.catalog() as catalog:
         spec = ScheduleSpec.model_validate(catalog.get("Schedule", schedule).resource.spec)
         running = catalog.in_phase("Run", *OPEN)
+    if spec.view:
+        hint = f"Run: tondo features materialize {spec.view}"
+        raise BadInput(f"Schedule/{schedule} trains no model", hint)
     for run in running:
         if run.resource.spec["why"].startswith(f"Schedule/{schedule}: "):
             name = run.resource.name

@@ -81,6 +81,18 @@ def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
         raise _failed(job, state, jobs.get_job_logs(job))
 
 
+def failure(cluster: Cluster, job: str) -> str | None:
+    """Why a job failed; "" if it succeeded, None if it has not ended."""
+    jobs = client(cluster)
+    try:
+        state = str(jobs.get_job_status(job).value)
+    except RuntimeError:  # there is no such job
+        return "the platform stopped before the job ended"
+    if state not in _ENDED:
+        return None
+    return "" if state == "SUCCEEDED" else _failed(job, state, jobs.get_job_logs(job)).what
+
+
 def stop(cluster: Cluster, job: str) -> None:
     """Stops a job and waits for its end; does nothing if it has ended or never began."""
     jobs = client(cluster)

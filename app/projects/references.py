@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from tondo.app.control.dependents import NAMED, named_in
+from tondo.app.control.dependents import NAMED, named_in, naming_field
 from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import is_pattern
 from tondo.app.control.version_facts import metrics_in
@@ -19,7 +19,7 @@ from tondo.training.gallery import Gallery, Search
 def unknown_references(platform: Platform, resources: Sequence[Resource]) -> list[str]:
     """A line with the place for each resource that names something which does not exist.
 
-    That is a family, a monitor or a metric. It is no error: a model can be trained or imported
+    That is a family, a view, a monitor or a metric. It is no error: a model can be trained or imported
     after its deployment was applied.
     """
     with platform.catalog() as catalog, platform.gallery() as gallery:
@@ -40,7 +40,7 @@ def unknown_references(platform: Platform, resources: Sequence[Resource]) -> lis
 
 _MOST = 5
 """So many are told with place and hint, which takes time in large projects."""
-_NAMEABLE = tuple({kind for kind, _ in NAMED.values()})
+_NAMEABLE = ("FeatureView", *{kind for kind, _ in NAMED.values()})
 
 
 def _exists(known: Mapping[str, str], resource: Resource, kind: str, name: str) -> bool:
@@ -59,7 +59,7 @@ def _unknown(known: Mapping[str, str], resource: Resource, kind: str, name: str)
     is_near = is_pattern(name) and resource.project
     addresses = _near(known, resource) if is_near else known
     names = [a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/")]
-    place = places_of(resource, "spec", NAMED[resource.kind][1])[-1]
+    place = places_of(resource, "spec", naming_field(resource)[1])[-1]
     where = f" in {resource.project}" if is_near else ""
     what = f"{resource.address} names {kind}/{name}, which does not exist{where}"
     return f"{place}: {what}. {did_you_mean(name, names, 'names')}"

@@ -19,6 +19,7 @@ from tondo.app.control.resources import make
 from tondo.app.control.runs import run_status
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.lifecycle.schedules import Schedules
+from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models.request import RunRequest
 from tondo.app.models.training_quota import refuse_over_quota
 from tondo.app.platform.compose import Platform, open_platform
@@ -74,6 +75,9 @@ def test_asking_again_finds_the_same_times(cron: str, zone: str, moment: int) ->
         ({"cron": "61 3 * * *"}, "Bad minute"),
         ({"cron": "0 3 * * *", "timezone": "Mars/Base"}, "not a time zone"),
         ({}, "it never trains"),
+        ({"view": "buying", "cron": "0 3 * * *"}, "either family"),
+        ({"family": "", "view": "buying"}, "it never materializes"),
+        ({"family": "", "view": "buying", "new_data": True}, "need a family"),
         ({"upstream": [f"{FAMILY}@champion"]}, "upstream of itself"),
     ],
 )
@@ -210,3 +214,39 @@ def test_a_run_that_cannot_start_is_on_record(world: World) -> None:
     runs = [run for run in world.catalog.list("Run") if run.status.phase == "Failed"]
     assert len(runs) == 1
     assert "its job did not start: the dashboard does not answer" in world.why()
+
+
+class Jobs:
+    """Materializations on paper, one at a time."""
+
+    def __init__(self) -> None:
+        self.started, self.ends = list[str](), dict[str, str | None]()
+
+    def start(self, view: str) -> bool:
+        """Starts one, unless another has not ended."""
+        if None in self.ends.values():
+            return False
+        self.started.append(view)
+        self.ends[view] = None
+        return True
+
+    def failure(self, view: str) -> str | None:
+        """What the test has set."""
+        return self.ends[view]
+
+
+def test_views_are_materialized_in_turn_and_failures_are_shown(world: World) -> None:
+    """A view that had to wait is next, and a failed one is tried again at its next time."""
+    jobs = Jobs()
+    look = ViewSchedules(world.catalog, world.clock, jobs)
+    world.schedule(family="", view="a", cron="0 * * * *")
+    world.catalog.write([Put(make("Schedule", "t", {"view": "b", "cron": "0 * * * *"}), 0)])
+    assert (look(), world.look(HOUR), look(), look()) == (False, 0, True, False)
+    assert jobs.started == ["a"]
+    jobs.ends["a"] = "the table is gone"
+    world.clock.advance(HOUR)
+    assert (look(), jobs.started) == (True, ["a", "b"])
+    assert "LastRunSucceeded: the table is gone" in world.why()
+    jobs.ends["b"] = ""
+    assert (look(), jobs.started) == (True, ["a", "b", "a"])
+    assert world.catalog.get("Schedule", "t").status.detail["lastResult"] == "Succeeded"
