@@ -49,10 +49,12 @@ class Expect(ByValue):
         check_kind("expect=", "most", self.most, float | int)
         check_kind("expect=", "daily", self.daily or (0, 0), tuple)
         if not 0 <= self.most < 1:
-            raise DefinitionError(f"expect=: {self.most} is no share", "Use 0 to 1, such as 0.01.")
+            raise DefinitionError(
+                f"expect=: {self.most} is not a share", "Use 0 to 1, such as 0.01."
+            )
         if self.daily is not None and not 0 <= self.daily[0] <= self.daily[1]:
             raise DefinitionError(
-                f"expect=: {self.daily} is no range", "Write daily=(1_000, 50_000)."
+                f"expect=: {self.daily} is not a range", "Write daily=(1_000, 50_000)."
             )
         set_fields(self, rows=FrozenMap(self.rows))
 

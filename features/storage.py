@@ -133,7 +133,7 @@ def new_file(files: FileSystem, path: str) -> Iterator[NativeFile]:
     except BaseException as error:
         if isinstance(error, ValueError) and out.closed:
             # All that Google's client says if the storage has ended an upload.
-            raise OSError(f"{path} was not taken as a whole") from error
+            raise OSError(f"{path} was not stored completely") from error
         # PyArrow can only complete a file, and does so at the latest when it forgets the stream.
         with suppress(OSError, ArrowException):
             out.close()

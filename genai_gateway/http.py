@@ -233,7 +233,7 @@ class GatewayApp:
                 "Shorten the request, or send images by URL.",
             )
         if request.held < size:
-            raise Limited("others are sending too much data at once", "Try again.", 1.0)
+            raise Limited("too many uploads are in progress", "Try again.", 1.0)
         return b"".join(parts)
 
     async def _lifespan(self, receive: Receive, send: Send) -> None:

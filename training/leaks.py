@@ -38,7 +38,7 @@ def leak(
     missing = np.isnan(values)
     by_missing = explained(missing.astype(np.float64), outcome) if missing.any() else 0.0
     if by_missing > limit:
-        return f"whether {name} is filled in tells {by_missing:.0%} of the outcome"
+        return f"whether {name} is filled in explains {by_missing:.0%} of the outcome"
     by_value = explained(values, outcome)
     if by_value > limit:
         return f"{name} alone explains {by_value:.0%} of the outcome"

@@ -121,7 +121,7 @@ class RollingSplit:
     def _fixed(self, what: str) -> TimeSplit:
         if self.until is None:
             raise DefinitionError(
-                f"{what} cannot be told: a rolling split ends with the newest row",
+                f"{what} cannot be determined: a rolling split ends with the newest row",
                 "Set test_until as well, or until=… in the model.",
             )
         return self.at(self.until)

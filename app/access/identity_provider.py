@@ -153,7 +153,7 @@ class TokenCheck:
         now = self._clock.now() / SECOND
         start, end = claims.get("nbf", now), claims["exp"]
         if not (isinstance(start, int | float) and isinstance(end, int | float)):
-            raise Unauthorized("the token does not say in numbers when it is valid", _LOGIN)
+            raise Unauthorized("the token's validity period is not numeric", _LOGIN)
         # Written so that a NaN is refused.
         if not now < end + _LEEWAY_SECONDS:
             raise Unauthorized("the token has expired", _LOGIN)

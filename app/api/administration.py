@@ -60,7 +60,7 @@ async def changes(
     limit: Annotated[int, Query(ge=1, le=10_000)] = 1_000,
     wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for a change.")] = 0,
 ) -> Data:
-    """The changes after a token, and the token to go on from."""
+    """The changes after a token, and the token to continue from."""
     over = monotonic() + wait
     while True:
         found = await run_in_threadpool(_changes, platform, who, since, limit)

@@ -27,7 +27,7 @@ async def send(
     platform: Installed,
     who: Caller,
     request: Request,
-    name: Annotated[str, Query(description="Its end says of which type the file is.")],
+    name: Annotated[str, Query(description="Its extension determines the file type.")],
 ) -> Data:
     """Begins a file with the body of the request, and returns its id."""
     body = await request.body()

@@ -70,7 +70,7 @@ def _told(request: Request, error: Exception) -> Exception:
         if error.status_code == 413:
             return TooLarge("the request is too large", f"Send at most {LARGEST_BODY:,} bytes.")
         if error.status_code == 503:
-            return Unavailable("others are sending too much data at once", "Send it again later.")
+            return Unavailable("too many uploads are in progress", "Send it again later.")
         if error.status_code == 405:
             allowed = (error.headers or {}).get("Allow", "")
             return WrongMethod(

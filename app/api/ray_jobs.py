@@ -172,7 +172,7 @@ def _project_for(platform: Platform, who: Identity, named: str) -> str:
     project = named or of_caller(platform, who).project
     if not project and not who.may(Role.OPERATOR, EVERYWHERE):
         hint = f"""Add --metadata-json '{{"{jobs.PROJECT}": "NAME"}}'."""
-        raise BadInput("the job does not say to which project it belongs", hint)
+        raise BadInput("the job does not name its project", hint)
     refuse_code(platform, who, project or EVERYWHERE)
     if project:
         with platform.catalog() as catalog:

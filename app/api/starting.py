@@ -28,7 +28,7 @@ def restart(platform: Platform, report: lifecycle.Report) -> str:
 def erase(
     platform: Platform, library: Library, subject: Subject, report: lifecycle.Report
 ) -> dict[str, Any]:
-    """Erases an entity; see ``erasure.job.erase``. If the platform runs, predictions go on."""
+    """Erases an entity; see ``erasure.job.erase``. If the platform runs, predictions continue."""
     work = partial(job.erase, platform, library, subject, report)
     proofs: list[dict[str, Any]] = []
     if platform.cluster() is None:

@@ -114,7 +114,9 @@ def _made(platform: Platform, home: Path, folder: Path, report: Report) -> Backu
         write_record(part, record, copier.copied)
         part.rename(place)
     except (OSError, sqlite3.Error) as error:
-        raise Unavailable(f"the backup failed: {error}", "Nothing is left of it.") from error
+        raise Unavailable(
+            f"the backup failed: {error}", "The partial backup was removed."
+        ) from error
     finally:
         shutil.rmtree(part, ignore_errors=True)
     copied = copier.copied.values()

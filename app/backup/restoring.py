@@ -79,7 +79,7 @@ def copy_checked(folder: Path, part: Path, report: Report) -> None:
                 if hashlib.file_digest(opened, "sha256").hexdigest() == digest:
                     continue
         raise DamagedData(
-            f"{folder / HOME / path} is not what was backed up", "Use another backup."
+            f"{folder / HOME / path} differs from what was backed up", "Use another backup."
         )
 
 

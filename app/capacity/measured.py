@@ -57,7 +57,9 @@ def load_measurements(file: Path | None = None) -> Measurements:
     common = users.keys() & figures.keys()
     if not common:
         benches = ", ".join(sorted({name.partition(".")[0] for name in figures}))
-        raise BadInput(f"{file} has no figure that plans rest on", f"They are those of {benches}.")
+        raise BadInput(
+            f"{file} has no figures that a plan can use", f"They are those of {benches}."
+        )
     return Measurements(figures | {name: users[name] for name in common})
 
 
@@ -69,7 +71,7 @@ def _reports(file: Path) -> list[Mapping[str, Any]]:
     reports = content if isinstance(content, list) else [content]
     for report in reports:
         if not isinstance(report, dict) or not isinstance(report.get("values"), dict):
-            raise BadInput(f"{file} is no report of a benchmark", _HINT)
+            raise BadInput(f"{file} is not a benchmark report", _HINT)
     return reports
 
 

@@ -63,7 +63,7 @@ def evaluate(condition: str, facts: Facts, choices: Choices = MappingProxyType({
         why = getattr(error, "msg", error)
         raise BadInput(f"{condition!r} is not a condition: {why}", _EXAMPLE) from None
     except (MemoryError, RecursionError):
-        raise BadInput("the condition has too many parts within parts", _EXAMPLE) from None
+        raise BadInput("the condition is nested too deeply", _EXAMPLE) from None
     return Outcome(holds is True, computed.values)
 
 
@@ -141,7 +141,7 @@ class _Computed:
             is_in = _joined([_compare(operator.eq, one, other) for other in others], True)
             return is_in if is_in is None else is_in == isinstance(op, ast.In)
         if type(op) not in _COMPARISONS:
-            raise BadInput(f"{ast.unparse(right)!r} cannot be compared so", _COMPARED)
+            raise BadInput(f"{ast.unparse(right)!r} cannot be compared this way", _COMPARED)
         return _compare(_COMPARISONS[type(op)], one, self._beside(left, one, right))
 
     def _beside(self, left: ast.expr, one: Any, right: ast.expr) -> Any:

@@ -38,7 +38,7 @@ class Consequences:
         view = resource.definition
         if isinstance(view, Source) and view.has_facts:
             return (
-                "its rows have no time: the first have always held, others from when they come",
+                "no times: the first load has always been valid, later ones from their arrival",
             )
         if not isinstance(view, FeatureView):
             return ()

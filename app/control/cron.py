@@ -31,7 +31,7 @@ def check_cron(cron: str) -> None:
     except CronSimError as error:
         raise BadInput(f"{cron!r} is not a cron expression: {error}", _EXAMPLE) from None
     except StopIteration:
-        raise BadInput(f"{cron!r} names a day that never comes", _EXAMPLE) from None
+        raise BadInput(f"{cron!r} names a date that does not exist", _EXAMPLE) from None
 
 
 _EXAMPLE = "Write minute, hour, day, month and weekday: 0 3 * * MON for Mondays at 3:00."

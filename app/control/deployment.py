@@ -137,7 +137,7 @@ def _validated(deployment: Deployment, progress: Progress, target: Candidate, no
         message = f"{name} waits until its features are online{still}"
         return _waiting(progress, message, verdict.hint, _LOOK, now)
     if verdict.unfamiliar:
-        why = f"it has not learned from inputs like these: {verdict.unfamiliar}"
+        why = f"these inputs differ from its training data: {verdict.unfamiliar}"
         message = f"{name} waits because {why}{still}"
         return _waiting(progress, message, _UNFAMILIAR, 12 * _LOOK, now)
     if deployment.rollout is None:
@@ -156,7 +156,7 @@ def _waiting(progress: Progress, message: str, hint: str, every: int, now: int) 
     return replace(progress, verdict=None, began=now) if is_due else progress
 
 
-_UNFAMILIAR = "Look for the cause in its features. If all is right: tondo rollout promote NAME"
+_UNFAMILIAR = "Look for the cause in its features. If they are correct: tondo rollout promote NAME"
 _FROZEN = "See tondo slo. If the version cannot wait: tondo rollout promote NAME --reason TEXT"
 
 
@@ -299,7 +299,7 @@ def taken_back(progress: Progress, why: str, now: int, hint: str = "") -> Progre
     return enter(marked, phase, now, message, hint or _AGAIN)
 
 
-_AGAIN = "To begin again: tondo rollout resume. To give the version up: tondo rollout undo."
+_AGAIN = "To retry: tondo rollout resume. To abandon the version: tondo rollout undo."
 
 
 def _kept(
@@ -357,7 +357,7 @@ def pause(progress: Progress, why: str, now: int) -> Progress:
     """Keeps the share of the new version as it is. A limit that it exceeds still ends the stage."""
     if progress.stage < 0 or progress.paused or progress.phase == STAGING:
         raise _not_now(progress, "pause")
-    hint = "Go on with: tondo rollout resume"
+    hint = "Continue with: tondo rollout resume"
     return replace(progress, paused=True, message=f"paused {why}", hint=hint)
 
 

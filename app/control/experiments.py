@@ -112,7 +112,7 @@ class Experiments:
         if course.phase == STOPPED:
             return course
         if spec.stop is not None and now >= spec.stop:
-            return stopped(course, "its time is over", now)
+            return stopped(course, "its end time has passed", now)
         try:
             deployed = self._deployed(spec.model)
             if course.phase == RUNNING:
@@ -158,7 +158,7 @@ class Experiments:
             is_refused = verdict is not None and bool(verdict.refused)
             if target not in (None, deployed.serving) and not is_refused:
                 address = deployed.stored.resource.address
-                hint = f"See how far it is: tondo why {address}"
+                hint = f"Check its progress: tondo why {address}"
                 raise Conflict(f"{address} is changing its version", hint)
             return deployed.serving
         version = self.gallery.get(deployed.spec.family, reference_of(arm.version))

@@ -54,7 +54,7 @@ def examine(
     version: ModelVersion, owner: str, held: str, is_rebuildable: bool, now: int
 ) -> Iterator[Finding]:
     """What a version itself shows; ``held`` is why its gates held it, if they did."""
-    yield Finding("owner", bool(owner), owner or "nobody owns it", "Set the owner of its project.")
+    yield Finding("owner", bool(owner), owner or "it has no owner", "Set the owner of its project.")
     primary, name = version.primary, version.primary_metric
     text = "it has no test metric" if primary is None else f"{name} {primary:.4g} on test rows"
     yield Finding("evaluation", primary is not None, text, "Train it with a test period.")

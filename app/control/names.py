@@ -135,7 +135,7 @@ class Names:
             return known[owner if slash else project]
         if len(known) > 1:
             both = " and ".join(f"{home}/{text}" for home in sorted(known))
-            raise BadInput(f"{text!r} could be {both}", "Write one of these.")
+            raise BadInput(f"{text!r} could be {both}", "Use one of these names.")
         return next(iter(known.values()), text)
 
 

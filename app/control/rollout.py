@@ -73,7 +73,7 @@ def split_of(spec: RolloutSpec, stage: Stage, model: str, salt: str, late_us: in
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Stay in this stage; ``unsure`` if its time is over, but there were too few requests."""
+    """Stay in this stage; ``unsure`` if its time is up, but there were too few requests."""
 
     why: str = ""
     unsure: bool = False
@@ -86,7 +86,7 @@ class Next:
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Take the new version back."""
+    """Roll the new version back."""
 
     why: str
     hint: str = ""

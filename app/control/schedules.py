@@ -51,11 +51,11 @@ def decide_by_time(spec: ScheduleSpec, due: int | None, running: str, now: int) 
         return Wait(f"the next time is {written(due)}")
     last = latest_time(spec.cron, spec.timezone, due, now)
     if now - last < LATE:
-        return Begin(f"it was time at {written(last)}")
+        return Begin(f"it was due at {written(last)}")
     missed = f"the time {written(last)} was missed"
     if spec.missed == "skip":
         return Skip(f"{missed}; the schedule skips such times")
-    return Begin(f"{missed}, and is made up for")
+    return Begin(f"{missed}, so it runs now")
 
 
 def decide_by_changes(

@@ -289,7 +289,7 @@ class DeploymentSpec(Spec):
     @classmethod
     def _are_whole_or_shared(cls, gpus: float) -> float:
         if gpus > 1 and gpus != int(gpus):
-            raise ValueError("a replica has a part of one GPU, or several whole ones")
+            raise ValueError("a replica needs a fraction of one GPU, or several whole ones")
         return gpus
 
     @model_validator(mode="after")
@@ -351,7 +351,7 @@ ALERT, DRIFT, SCHEDULE = "alert", "drift", "schedule"
 
 
 class RuleSpec(Spec):
-    """What the platform does by itself, when, and how often at most for each model family.
+    """What the platform does automatically, when, and how often at most for each model family.
 
     ``given`` is a monitor if ``when`` is ``drift``, else a family. It can be a pattern, and then
     ``labels`` can narrow it down to the projects and deployments that have them. ``only_if`` is a
@@ -589,11 +589,11 @@ class ChainSpec(Spec):
                 if name not in earlier:
                     hint = did_you_mean(name, earlier, "earlier parts")
                     raise ValueError(
-                        f"{part.name} reads {name!r}, which is no earlier part. {hint}"
+                        f"{part.name} reads {name!r}, which is not an earlier part. {hint}"
                     )
             earlier.append(part.name)
         if unknown := [name for name in self.weights if name not in earlier]:
-            raise ValueError(f"{unknown[0]!r} has a weight, but is no part")
+            raise ValueError(f"{unknown[0]!r} has a weight, but is not a part")
         return self
 
 

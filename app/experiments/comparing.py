@@ -177,7 +177,7 @@ def decide(arm: str, control: str, comparisons: Sequence[Comparison]) -> Judgeme
     if first.low is None:
         few = " and ".join(f"{n:,}" for n in first.units)
         text = f"{control} and {arm} have {few} units with {first.metric}, of {LEAST} needed each"
-        return Judgement(arm, OPEN, f"Too little is known yet: {text}.")
+        return Judgement(arm, OPEN, f"Not enough data yet: {text}.")
     if first.verdict == OPEN and not harmed:
         return Judgement(arm, OPEN, f"No difference found yet: with {arm}, {_between(first)}.")
     if first.verdict == BETTER and not harmed:

@@ -66,7 +66,7 @@ def _charts(report: Data, metric: str) -> Iterator[Chart]:
             axis_of("difference", [0.0, *(y for _, y in low), *(y for _, y in high)]),
             [
                 Series("difference", middle),
-                Series("what the data do not rule out", [*low, *reversed(high)], "reference"),
+                Series("confidence interval", [*low, *reversed(high)], "reference"),
             ],
             "There is a difference once the dashed lines leave out zero, however often one looks.",
         )

@@ -68,7 +68,9 @@ def _listed(file: Path) -> Iterator[Receiver]:
             url = urlsplit(address)
             kind, _, scheme = url.scheme.rpartition("+")
             if kind not in _KINDS or scheme not in _SCHEMES[kind] or not url.hostname:
-                raise SettingsError(f"{file}, line {number} is no receiver of alerts", _HINT)
+                raise SettingsError(
+                    f"{file}, line {number} is not the address of an alert receiver", _HINT
+                )
             name = f"{kind or scheme} {url.hostname}"
             place = url._replace(scheme=scheme)
             yield Receiver(name, _sender(_KINDS[kind], place))

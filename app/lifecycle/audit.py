@@ -136,7 +136,7 @@ def verify(platform: Platform) -> list[Data]:
             row["problem"] = error.what
         rows.append(row)
     gone = ({"log": name, "entries": None, "since": None} for name in lost_records(platform))
-    return [*rows, *({**row, "problem": "it is gone, or has lost its end"} for row in gone)]
+    return [*rows, *({**row, "problem": "it is missing or truncated"} for row in gone)]
 
 
 def _check_catalog(platform: Platform) -> tuple[int, str | None]:
@@ -249,7 +249,7 @@ def _seen(catalog: Catalog, audit: Audit, token: str) -> tuple[_Seen, _Seen]:
     if (resources, models) != read:
         raise Conflict(
             "the token belongs to another installation, or to records that are gone",
-            f"Read the present state, and go on with the token {NOW}; {START} gives everything.",
+            f"Read the present state, and continue with the token {NOW}; {START} gives everything.",
         )
     return resources, models
 

@@ -41,10 +41,10 @@ def _problems(lake: Lake, source: Source, now: int) -> Iterator[str]:
     if expect.daily is not None and snapshots[0].at <= now - DAY:
         least, most = expect.daily
         if not least <= came <= most:
-            yield f"{came:,} rows came in the last day, not {least:,} to {most:,}"
+            yield f"{came:,} rows arrived in the last day, not {least:,} to {most:,}"
     last = _latest(snapshots)
     if expect.fresh is not None and now - last > expect.fresh:
-        yield f"no row has come for longer than {duration(expect.fresh)}"
+        yield f"no row has arrived for more than {duration(expect.fresh)}"
 
 
 def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
@@ -52,7 +52,7 @@ def _snapshots(lake: Lake, table: str) -> Sequence[Snapshot]:
 
 
 def _new(snapshots: Sequence[Snapshot], now: int) -> int:
-    """How many rows came in the last day."""
+    """How many rows arrived in the last day."""
     before = [snapshot.rows for snapshot in snapshots if snapshot.at <= now - DAY]
     return max(0, snapshots[-1].rows - (before[-1] if before else 0)) if snapshots else 0
 

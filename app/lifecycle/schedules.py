@@ -133,7 +133,7 @@ class Schedules:
             "job": job_of(name),
             "why": f"{schedule.resource.address}: {why}",
         }
-        status = run_status(PENDING, "its job starts", now, {"by": schedule.resource.address})
+        status = run_status(PENDING, "its job is starting", now, {"by": schedule.resource.address})
         return record(self.catalog, name, about, status)
 
     def _start(self, schedule: Stored, spec: ScheduleSpec, run: Stored) -> None:

@@ -32,7 +32,7 @@ def explain(platform: Platform, request: str, part: str = "") -> dict[str, Any]:
     """
     row = logged_row(platform.lake(), request)
     if pa.types.is_list(row[PREDICTION].type):
-        raise BadInput("the numbers of an embedding mean nothing by themselves")
+        raise BadInput("the individual numbers of an embedding have no meaning")
     family, number = row["family"][0].as_py(), row["version"][0].as_py()
     with platform.gallery() as gallery:
         version = gallery.get(family, number)

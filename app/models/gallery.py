@@ -144,7 +144,7 @@ def move_alias(
     if why:
         raise Conflict(
             f"{version.name} was held by its gates: {why}",
-            "To promote it nevertheless, add --force and --reason.",
+            "To promote it anyway, add --force and --reason.",
         )
     about = {"expect": current, "actor": whoami(), "reason": reason}
     with control(platform, who) as commands:

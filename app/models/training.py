@@ -190,7 +190,7 @@ def resumed_search(platform: Platform, request: RunRequest) -> RunRequest:
             f"no search for {request.family} was interrupted", "Start one: leave out --resume."
         )
     if run_folder.is_at_work(folder):
-        raise Conflict(f"{folder.name} is going on", f"See how: tondo runs follow {folder.name}")
+        raise Conflict(f"{folder.name} is going on", f"Follow it: tondo runs follow {folder.name}")
     cluster = platform.cluster()
     if cluster is not None:
         jobs.forget(cluster, job_of(folder.name))

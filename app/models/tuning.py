@@ -114,7 +114,7 @@ def _plan(search: Search, model: CanvasModel, platform: Platform) -> Plan:
     space, _ = read_space({**model.search, **search.space})
     if not space:
         raise BadInput(
-            f"nothing is to be searched for {model.family}",
+            f"there are no parameters to search for {model.family}",
             "Give a range, such as --set max_depth=2..8 --set eta=0.01..0.3:log, or search={...} "
             "in the model.",
         )
@@ -142,7 +142,7 @@ def _seconds_for(cost: float | None, resources: Resources, platform: Platform) -
     hourly = resources.cpus * prices.cpu_hour_price + resources.gpus * prices.gpu_hour_price
     if not hourly:
         raise BadInput(
-            "the price of an hour is not known, so the cost cannot be limited",
+            "no hourly price is set, so the cost cannot be limited",
             "Set training.cpu_hour_price and gpu_hour_price, or limit the time: --max-time 2h.",
         )
     return cost / hourly * _HOUR_S

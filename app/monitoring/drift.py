@@ -218,8 +218,8 @@ def chosen_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]
     for pattern in patterns:
         if not any(_matches(name, pattern) for name in names):
             raise BadInput(
-                f"the monitor watches {pattern!r}, which is no number of the service "
-                "and no text that the model reads",
+                f"the monitor watches {pattern!r}, which is neither a numeric feature "
+                "nor a text that the model reads",
                 did_you_mean(pattern, names, "columns"),
             )
     return [name for name in names if any(_matches(name, pattern) for pattern in patterns)]

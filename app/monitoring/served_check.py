@@ -193,7 +193,7 @@ def _recomputed(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Data
     plan = next((each for each in plans if each.name == row["service"][0].as_py()), None)
     if plan is None:
         raise NotFound(
-            f"the package of {version[0]}:{version[1]} is gone, which says what its features mean",
+            f"the package of {version[0]}:{version[1]} is gone, so its features are unknown",
             "Predictions of versions whose package is kept can be recomputed.",
         )
     land(platform, platform.library())

@@ -80,7 +80,7 @@ def keep_inputs(platform: Platform) -> None:
     counts, silent = take_inputs(platform.settings.serving.places)
     InputLedger(platform.home.inputs).add(counts, platform.clock.now())
     if silent:
-        raise Unavailable(f"{silent} replicas did not say what they have read", "Try again.")
+        raise Unavailable(f"{silent} replicas did not report their inputs", "Try again.")
 
 
 def inputs_seen(

@@ -42,7 +42,7 @@ def table_history(platform: Platform, who: Identity, table: str) -> list[Data]:
 def maintain(
     platform: Platform, who: Identity, request: Maintenance, advance: Advance
 ) -> list[Data]:
-    """Merges small files and expires old snapshots, as a running platform does by itself."""
+    """Merges small files and expires old snapshots, as a running platform does automatically."""
     library = library_for(platform, who, request.definitions)
     return lake.maintain(platform, library, request.table, request.dry_run, advance)
 

@@ -152,7 +152,7 @@ def versions(platform: Platform, who: Identity, family: str = "") -> list[Data]:
 
 @operation("GET", "/health", Role.VIEWER, Scope.CHOSEN)
 def health(platform: Platform, who: Identity, family: str = "") -> list[Data]:
-    """How well models are looked after: the findings on each champion, the worst first."""
+    """How well models are maintained: the findings on each champion, the worst first."""
     if family:
         seen(who, platform, {"family": family})
     families = families_in(platform)

@@ -1,4 +1,4 @@
-"""The home page as data: what needs somebody, what is promised, what is asked, and the streams."""
+"""The home page as data: what needs attention, what is promised, what is asked, and the streams."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _WAITING = ("Degraded", "Inconclusive", "Paused", "RolledBack")
 
 @operation("GET", "/home", Role.VIEWER, Scope.CHOSEN)
 def home(platform: Platform, who: Identity) -> Data:
-    """What somebody who is on call looks at first."""
+    """The overview for the engineer on call."""
     levels, counts = service_levels(platform, has_freshness=False), traffic(platform)
     deployments = visible(levels, who, lambda row: str(row["project"]))
     return {

@@ -75,7 +75,9 @@ class Search(BaseModel):
     asha: bool = False
     max_time: Annotated[str | None, Field(alias="maxTime")] = None
     max_cost: Annotated[float | None, Field(alias="maxCost", ge=0)] = None
-    resume: Annotated[bool, Field(description="Go on with the last one as it began.")] = False
+    resume: Annotated[bool, Field(description="Resume the last one with its original options.")] = (
+        False
+    )
 
 
 class Training(BaseModel):

@@ -54,7 +54,7 @@ _ROWS = "rows"
 """The field of a request with a file of rows, which agents may also give as they are."""
 _PATIENCE_S, _POLL_S = 45.0, 0.3
 """How long an agent waits for work; many give up after a minute."""
-_LATER = "It goes on. Ask files_show_work for its result."
+_LATER = "It is still running. Ask files_show_work for its result."
 _CONFIRM = "Leave it out to see the plan. Then repeat the call with the text from that answer."
 
 

@@ -59,6 +59,6 @@ def show_work(platform: Platform, who: Identity, work: str) -> Data:
 
 @operation("DELETE", "/work/{work}", Role.VIEWER, Scope.CHOSEN, changes=False)
 def cancel_work(platform: Platform, who: Identity, work: str) -> Data:
-    """Ends work that is going on."""
+    """Cancels work that is running."""
     Desk(platform.home.work).cancel(who.name, work)
     return {"cancelled": work}

@@ -60,8 +60,8 @@ def put_on_record(
             os.close(descriptor)
     except OSError as error:
         why = error.strerror or error
-        what = f"{action} {name}: this cannot be put on record in {path}: {why}"
-        raise Unavailable(what, "Nothing was changed. Make room on the disk.") from error
+        what = f"{action} {name}: this cannot be recorded in {path}: {why}"
+        raise Unavailable(what, "Nothing was changed. Free some disk space.") from error
 
 
 @contextmanager

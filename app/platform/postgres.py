@@ -240,21 +240,21 @@ def _errors() -> Iterator[None]:
         yield
     except psycopg.errors.ReadOnlySqlTransaction as error:
         raise Unavailable(
-            "the database of the state can only be read now; nothing was changed",
+            "the state database can only be read now; nothing was changed",
             "If it is a standby, set state.url to the primary server.",
         ) from error
     except psycopg.errors.InsufficientPrivilege as error:
         raise Unavailable(
-            f"the database of the state refuses this: {_first_line(error)}",
+            f"the state database refuses this: {_first_line(error)}",
             "Its user needs the right to create schemas: GRANT CREATE ON DATABASE ... TO ...",
         ) from error
     except (psycopg.OperationalError, OSError) as error:
         raise Unavailable(
-            f"the database of the state does not answer: {_first_line(error)}",
-            "Check the server and the setting state.url. Predictions go on without it.",
+            f"the state database does not answer: {_first_line(error)}",
+            "Check the server and the setting state.url. Predictions continue without it.",
         ) from error
     except psycopg.DataError as error:
-        what = f"the database of the state cannot store this: {_first_line(error)}"
+        what = f"the state database cannot store this: {_first_line(error)}"
         raise BadInput(what) from error
 
 

@@ -66,7 +66,7 @@ class Desk:
         file = self.file(by, id)
         size = file.stat().st_size
         if size != at:
-            raise Conflict(f"the file has {size:,} bytes, not {at:,}", f"Go on at byte {size}.")
+            raise Conflict(f"the file has {size:,} bytes, not {at:,}", f"Continue at byte {size}.")
         if size + len(part) > LARGEST_FILE:
             limit = f"Send at most {LARGEST_FILE:,} bytes in one file."
             raise TooLarge("the file is too large", limit)
@@ -90,7 +90,7 @@ class Desk:
         self.tidy()
         running = [(each / _BY).read_text() for each in self._folders() if self._is_running(each)]
         if len(running) >= _MOST or running.count(by) >= _MOST_EACH:
-            what = f"{running.count(by)} pieces of your work and {len(running)} in all are going on"
+            what = f"{running.count(by)} of your operations and {len(running)} in total are running"
             raise Unavailable(what, "Try again when one has ended.")
         id, place = self._new(by)
         write_whole(place / REQUEST, request)
@@ -120,7 +120,7 @@ class Desk:
         try:
             return read_result(place)
         except FileNotFoundError:
-            hint = "Begin it again. If memory ran out, send fewer rows at once."
+            hint = "Start it again. If memory ran out, send fewer rows at once."
             raise AppError("the work was killed, or its machine went down", hint) from None
 
     def progress(self, by: str, id: str) -> tuple[str, int, int] | None:
@@ -128,7 +128,7 @@ class Desk:
         return latest_progress(self._own(by, id))
 
     def cancel(self, by: str, id: str) -> None:
-        """Ends work that is going on."""
+        """Cancels work that is running."""
         place = self._own(by, id)
         if (process := self._process(place)) is not None:
             with suppress(psutil.NoSuchProcess):

@@ -19,7 +19,7 @@ from tondo.training.gallery import Gallery, Search
 def unknown_references(platform: Platform, resources: Sequence[Resource]) -> list[str]:
     """A line with the place for each resource that names something which does not exist.
 
-    That is a family, a view, a monitor or a metric. It is no error: a model can be trained or imported
+    That is a family, view, monitor or metric. It is no error: a model can be trained or imported
     after its deployment was applied.
     """
     with platform.catalog() as catalog, platform.gallery() as gallery:

@@ -68,7 +68,9 @@ def _extract(file: Path, folder: Path) -> None:
                     raise BadInput("the project is too large", f"Send at most {_LARGEST:,} bytes.")
                 archive.extract(member, folder, filter="data")
     except (tarfile.TarError, gzip.BadGzipFile, zlib.error, EOFError) as error:
-        raise BadInput(f"the file is no packed project: {error}", "Send a .tar.gz file.") from None
+        raise BadInput(
+            f"the file is not a project archive: {error}", "Send a .tar.gz file."
+        ) from None
 
 
 def _names(project: Path) -> list[str]:

@@ -143,7 +143,7 @@ class Feed:
             due = latest_time(spec.cron, spec.timezone, first, now)
         families = (name for name in self.gallery.families() if name > course.family)
         left = [family for family in families if self.selects(rule, spec, family)]
-        text = f"was looked at, as it was time at {written(due)}"
+        text = f"was checked, as scheduled for {written(due)}"
         done = replace(course, position=due, family="")
         news = [
             (Happening(0, due, SCHEDULE, family, text=text), replace(done, family=family))

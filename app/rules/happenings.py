@@ -115,7 +115,7 @@ def _of_phase(catalog: Catalog, event: Event) -> Happening:
     if phase == progress.STEADY:
         kind, text = "rolled_out", "is served by"
     elif phase in (progress.ROLLED_BACK, progress.DEGRADED):
-        kind, text = "rolled_back", "was taken back by"
+        kind, text = "rolled_back", "was rolled back by"
     family = deployment.resource.spec["family"]
     about = f"{text} Deployment/{event.name}"
     return replace(happening, event=kind, family=family, version=version, text=about)

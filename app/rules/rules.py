@@ -111,7 +111,7 @@ class Rules:
         if course and course.scope == scope:
             return self._save(rule, replace(course, firing=firing))
         course = Course(spec.when, self.feed.start(rule, spec, course), firing=firing, scope=scope)
-        text = "nothing that concerns it has happened yet"
+        text = "no matching event has happened yet"
         return self._save(rule, course, Condition(WAITED, True, spec.when, text))
 
     def _wants(self, rule: Stored, spec: RuleSpec, firing: Firing | None) -> bool:

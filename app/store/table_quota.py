@@ -34,7 +34,7 @@ def refuse_full(platform: Platform, source: str) -> None:
             has = f"has {stored_gb:,.1f} of {quota.stored_gb:,g} GB in the lake"
             raise Conflict(f"project {project} {has} ({address})", _HINT)
         if quota.rows_per_day is not None and new_rows >= quota.rows_per_day:
-            has = f"has got {new_rows:,} of {quota.rows_per_day:,} rows in the last 24 hours"
+            has = f"has received {new_rows:,} of {quota.rows_per_day:,} rows in the last 24 hours"
             raise Conflict(f"project {project} {has} ({address})", f"{_HINT} Or wait.")
 
 

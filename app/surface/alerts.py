@@ -32,7 +32,7 @@ def silence(
     length: Annotated[str, typer.Option("--for", metavar="TIME", help="How long, such as 2h.")],
     reason: Annotated[str, typer.Option(help="The reason, for the record.")] = "",
 ) -> None:
-    """Deliver no alerts of a resource for a time; 0s ends the silence."""
+    """Silence the alerts of a resource for a while; 0s ends the silence."""
     with usage():
         until = here().silence(resource, length, reason)["until"]
     say(f"{resource} is silent until {until}")
@@ -40,6 +40,6 @@ def silence(
 
 @app.command()
 def test() -> None:
-    """Send an alert to the webhook now, to see whether it arrives."""
+    """Send a test alert to all receivers."""
     here().test_alerts()
     say("the webhook has accepted a test alert")

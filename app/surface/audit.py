@@ -44,7 +44,7 @@ def changes(
 
 @app.command()
 def verify(output: OutputOption = Output.table) -> None:
-    """Check that nobody altered the records of resources, models and the GenAI Gateway."""
+    """Check the audit logs of resources, models and the GenAI Gateway for tampering."""
     rows = here().verify_audit()
     columns = {
         "LOG": lambda row: row["log"],

@@ -59,7 +59,7 @@ def restore(
     ],
     output: OutputOption = Output.table,
 ) -> None:
-    """Put a backup in the place of the home, and list what came after it.
+    """Replace the home with a backup, and list the changes that are lost.
 
     The present home is renamed, not deleted.
     """
@@ -79,7 +79,7 @@ def restore(
         "CHANGE": lambda row: row["change"],
         "AT": lambda row: brief(row["at"]),
     }
-    show_list(done.lost, columns, output, none="Nothing is known that came after the backup.")
+    show_list(done.lost, columns, output, none="No changes after the backup are known.")
     note(f"the home is as it was at {done.record.at}; next: tondo up")
     if done.former is not None:
         note(f"the former home is in {done.former}; remove it when you no longer need it")

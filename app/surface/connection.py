@@ -113,7 +113,7 @@ class Connection:
     def _data(self, answer: httpx.Response) -> Any:
         if "json" not in answer.headers.get("content-type", ""):
             place = answer.headers.get("location") or "another page"
-            raise Unavailable(f"{self.url} is no control API, but leads to {place}", _CHECK)
+            raise Unavailable(f"{self.url} is not a control API: it redirects to {place}", _CHECK)
         return answer.json()
 
     @contextmanager

@@ -44,7 +44,7 @@ def report_command(
 @app.command()
 def decide(
     name: Annotated[str, typer.Argument(help="An experiment that is running.")],
-    arm: Annotated[str, typer.Option(help="The arm whose version should answer everybody.")],
+    arm: Annotated[str, typer.Option(help="The arm whose version should get all traffic.")],
     reason: Annotated[str, typer.Option(help="The reason, for the record.")],
     output: OutputOption = Output.table,
 ) -> None:
@@ -59,7 +59,7 @@ def adapt(
     name: Annotated[str, typer.Argument(help="An experiment that is running.")],
     output: OutputOption = Output.table,
 ) -> None:
-    """Give the arms that do better a larger share, as a running platform does by itself."""
+    """Give the arms that do better a larger share, as a running platform does automatically."""
     made = here().adapt(name)
     rows = [
         [arm, f"{share:.1%}", cell(made["best"].get(arm))] for arm, share in made["shares"].items()

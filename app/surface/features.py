@@ -170,7 +170,7 @@ def erase(
     """Erase all data about one entity and write a proof.
 
     Covers lake tables, event and prediction logs, the online store, training sets and caches.
-    If the platform runs, predictions go on, and all other work waits.
+    If the platform runs, predictions continue, and all other work waits.
     """
     from tondo.app.api.starting import erase as erase_everywhere
     from tondo.app.erasure.job import subject_of
@@ -180,7 +180,7 @@ def erase(
         entity = platform().called("Entity", entity)
         subject = subject_of(definitions, entity, pairs(key, "--key"))
     if not yes:
-        confirm(f"Erase {entity} {', '.join(key)} for good?")
+        confirm(f"Erase {entity} {', '.join(key)} permanently?")
     with progress(f"erase {entity}") as advance:
         done = erase_everywhere(platform(), definitions, subject, advance)
     show_one(done, output, lambda: _erase_text(done))
@@ -211,7 +211,7 @@ def _ingest_text(done: dict[str, Any]) -> str:
     bad = [f"{done[key]} {why}" for key, why in lost.items() if done.get(key)]
     rejected = f" ({', '.join(bad)}: in its dead-letter table)" if bad else ""
     instead = f", replacing {done['replaced']:,}" if done.get("replaced") else ""
-    known = f"; {done['known']:,} more were there already" if done.get("known") else ""
+    known = f"; {done['known']:,} more were already loaded" if done.get("known") else ""
     return f"{counted(done['rows'], 'row')} into {done['table']}{instead}{rejected}{known}"
 
 

@@ -78,7 +78,7 @@ def maintain(
     """Merge small files and expire old snapshots.
 
     Tags the last snapshot of each day, and deletes rows that are older than the source's keep=. A
-    running platform does this by itself (setting lake.maintain_s).
+    running platform does this automatically (setting lake.maintain_s).
     """
     done = here().maintain(table, dry_run=dry_run, project=project)
     columns = {

@@ -35,7 +35,7 @@ def up(
     cluster = platform().cluster()
     if cluster is not None:
         if platform().settings.http.api != "off":
-            note("for the pages: tondo console")
+            note("open the console: tondo console")
         variables = cluster.for_rays_commands.items()
         exported = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)
         note(f"for Ray's commands: export {exported}")
@@ -49,7 +49,7 @@ def restart(
 ) -> None:
     """Replace the platform's processes, for instance after an upgrade or with new settings.
 
-    Predictions go on meanwhile.
+    Predictions continue meanwhile.
     """
     from tondo.app.api.starting import restart as renew
 

@@ -58,7 +58,7 @@ def promote(
     prompt: Annotated[str, typer.Argument(help="NAME@VERSION", metavar="PROMPT")],
     label: Annotated[str, typer.Option(help="Its new label.")] = "production",
 ) -> None:
-    """Let requests that name no version have this one, or give it another label."""
+    """Make a version the default for requests, or give it another label."""
     here().promote_prompt(prompt, label)
     say(f"{prompt} has the label {label}")
 

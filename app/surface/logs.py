@@ -14,7 +14,7 @@ from tondo.app.surface.session import here
 def logs(
     request: Annotated[
         str,
-        typer.Option(metavar="ID", help="Everything that is known of the request with this id."),
+        typer.Option(metavar="ID", help="Everything about the request with this id."),
     ] = "",
     since: Annotated[
         str, typer.Option(metavar="DURATION", help="Only lines of the last hours or days.")
@@ -30,7 +30,7 @@ def logs(
         "NODE": lambda row: row["node"] or "-",
         "TEXT": _text,
     }
-    none = f"nothing is known of the request {request}" if request else "nothing was logged"
+    none = f"nothing was logged about the request {request}" if request else "nothing was logged"
     show_list(rows, columns, output, none=none)
     if request and output is Output.table:
         for row in rows:

@@ -68,7 +68,7 @@ def search(
     sort: Annotated[
         str, typer.Option(metavar="NAME", help="Sort by a metric, the best first, or a parameter.")
     ] = "",
-    limit: Annotated[int, typer.Option(min=1, help="Show only so many.")] = 50,
+    limit: Annotated[int, typer.Option(min=1, help="Show at most this many.")] = 50,
     after: Annotated[
         str,
         typer.Option(metavar="FAMILY:VERSION", help="Continue after the last version of a page."),
@@ -98,7 +98,7 @@ def health(
     family: Annotated[str, typer.Argument(help="A model family; by default all.")] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show how well models are looked after, by evidence, the worst first."""
+    """Show how well models are maintained, the worst first."""
     with usage(NotFound):
         models = here().model_health(family)
     if family and output is Output.table:
@@ -243,12 +243,14 @@ def history(
 @app.command()
 def prune(
     keep: Annotated[
-        int, typer.Option(min=1, help="Keep so many of the newest versions of each family.")
+        int, typer.Option(min=1, help="Keep this many of the newest versions of each family.")
     ] = 10,
     older_than: Annotated[
         str, typer.Option(metavar="TIME", help="Keep versions that are not older than this.")
     ] = "90d",
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would go.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only show what would be deleted.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
@@ -360,7 +362,7 @@ def import_model(
     ] = "",
     learned_until: Annotated[
         str,
-        typer.Option(metavar="TIME", help="When the newest row happened that it learned from."),
+        typer.Option(metavar="TIME", help="The time of its newest training row."),
     ] = "",
     trust: Annotated[
         list[str] | None,

@@ -67,7 +67,7 @@ class Store(Installation):
         self._platform = open_platform(None, self._platform.home.root)
 
     def restart(self) -> None:
-        """Replaces the platform's processes, while predictions go on."""
+        """Replaces the platform's processes, while predictions continue."""
         from tondo.app.api.starting import restart
 
         with progress("restart") as advance:
@@ -83,7 +83,7 @@ class Store(Installation):
     # Resources
 
     def plan(self, *paths: str | Path) -> Result:
-        """What applying project directories or files would change, whose places it names."""
+        """What applying project directories or files would change, with file and line."""
         return self._planned(applying.plan_resources, paths)
 
     def diff(self, *paths: str | Path) -> Result:
@@ -101,7 +101,7 @@ class Store(Installation):
             return Result(change.planned if change.is_empty else change.apply(reason=reason))
 
     def watch(self, since: str = "now") -> Iterator[Result]:
-        """Gives each change of a resource or model version as it happens, and does not end.
+        """Yields each change of a resource or model version as it happens, without end.
 
         ``since`` is the ``token`` of an earlier change, after which it goes on, or ``start``.
         """

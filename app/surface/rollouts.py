@@ -19,7 +19,7 @@ Reason = Annotated[str, typer.Option(help="The reason, for the record.")]
 
 @app.command()
 def status(name: Name, output: OutputOption = Output.table) -> None:
-    """Show the stages of a rollout and what the latest one has found."""
+    """Show the stages of a rollout and the results of the latest one."""
     data = here().rollout(name)
     show_one(data, output, lambda: _text(data))
 
@@ -35,17 +35,16 @@ def _ordering(order: str) -> Callable[..., None]:
 
 for order, meaning in {
     "pause": "Keep the share of the new version as it is.",
-    "resume": "Continue a paused rollout, or begin one again that was taken back.",
-    "promote": "Let the new version answer everything now, or begin although the error budget is "
-    "spent.",
-    "abort": "Take the new version back.",
+    "resume": "Continue a paused rollout, or retry one that was rolled back.",
+    "promote": "Give the new version all traffic now, or start despite a spent error budget.",
+    "abort": "Roll the new version back.",
 }.items():
     app.command(order, help=meaning)(_ordering(order))
 
 
 @app.command()
 def undo(name: Name, reason: Reason = "") -> None:
-    """Return to the version before, and make its alias or number say so."""
+    """Return to the previous version, and move its alias or number back."""
     with usage():
         done = here().rollout(name, "undo", reason=reason)
     say(f"{name} returns from version {done['from']} to version {done['to']}")
@@ -53,9 +52,9 @@ def undo(name: Name, reason: Reason = "") -> None:
 
 @app.command()
 def check(name: Name, output: OutputOption = Output.table) -> None:
-    """Compare how answers turned out, as a running platform does by itself.
+    """Compare the outcomes of both versions, as a running platform does automatically.
 
-    A new version that is certainly worse is taken back.
+    A new version that is clearly worse is rolled back.
     """
     found = here().check_rollout(name)
     known = f"{found['new']:,} answers of the new version and {found['current']:,} of the current"

@@ -45,7 +45,7 @@ def list_runs(
     sort: Annotated[
         str, typer.Option(metavar="NAME", help="Sort by a metric, parameter or other value.")
     ] = "",
-    limit: Annotated[int | None, typer.Option(min=1, help="Show only so many.")] = None,
+    limit: Annotated[int | None, typer.Option(min=1, help="Show at most this many.")] = None,
     output: OutputOption = Output.table,
 ) -> None:
     """List training runs, the newest first."""

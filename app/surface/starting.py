@@ -33,7 +33,7 @@ def init(
         str, typer.Option(metavar="COLUMN", help="When the event of a row happens.")
     ] = "",
     ahead: Annotated[
-        str, typer.Option(metavar="DURATION", help="Forecast so long before that time, like 7d.")
+        str, typer.Option(metavar="DURATION", help="Forecast this far ahead, like 7d.")
     ] = "",
     written: Any = None,
 ) -> None:

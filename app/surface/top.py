@@ -16,10 +16,10 @@ _PAUSE_S = 2.0
 
 
 def top(
-    once: Annotated[bool, typer.Option("--once", help="Show it once and end.")] = False,
+    once: Annotated[bool, typer.Option("--once", help="Show it once and exit.")] = False,
     output: OutputOption = Output.table,
 ) -> None:
-    """Show what needs somebody, error budgets, requests and streams, until Ctrl-C.
+    """Show what needs attention, error budgets, requests and streams, until Ctrl-C.
 
     Without a terminal, and in other formats, it is shown once.
     """

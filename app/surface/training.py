@@ -130,7 +130,7 @@ def _cancel_or_leave(run_id: str) -> None:
     with suppress(KeyboardInterrupt):  # a second Ctrl-C means yes
         asks = sys.stdin.isatty() and sys.stderr.isatty()
         if asks and not is_confirmed(f"\nCancel the run {run_id}?"):
-            note(f"It goes on. To see how: tondo runs follow {run_id}")
+            note(f"It is still running. Follow it: tondo runs follow {run_id}")
             return
     note("cancelling the run")
     ended = here().cancel_run(run_id)

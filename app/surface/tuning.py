@@ -56,9 +56,7 @@ def tune(
     ] = None,
     resume: Annotated[
         bool,
-        typer.Option(
-            "--resume", help="Go on with the last search, with the options that it began with."
-        ),
+        typer.Option("--resume", help="Resume the last search with its original options."),
     ] = False,
     project: Project = None,
     promote: Promote = False,

@@ -25,7 +25,7 @@ def watch(
 ) -> None:
     """Show each change of resources and model versions as it happens, until Ctrl-C.
 
-    With -o json, every line is a change with a token, from which another watch goes on.
+    With -o json, every line is a change with a token, from which another watch can resume.
     """
     with suppress(KeyboardInterrupt), usage():
         for change in here().watch(since):

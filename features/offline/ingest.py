@@ -161,7 +161,7 @@ class Intake:
 def _kept(source: Source, count: int) -> Iterator[str]:
     if count:
         letters = dead_letter_name(source)
-        yield f"{count:,} rows are not as expected, and count all the same (see {letters})"
+        yield f"{count:,} rows are not as expected, but are kept (see {letters})"
 
 
 def open_intake(

@@ -31,7 +31,7 @@ UNKNOWN = "none"
 Part = tuple[list[Finished], Position, tuple[str, int]]
 """Of one entity: the values of a view, their position, and the tier and age for ``Served``."""
 LookUp = Callable[[int, Row], Part | None]
-"""Returns the part of the view with this number for a row, or None if it is not at hand."""
+"""Returns the part of the view with this number for a row, or None if it is not open."""
 
 
 class FeatureReader:

@@ -76,7 +76,7 @@ def _fields(table: Table, snapshot: int) -> list[NestedField]:
     state = table.snapshot_by_id(snapshot)
     if snapshot and state is None:
         what = f"{table.name()[-1]} no longer has snapshot {snapshot}"
-        raise NotFound(what, "Whoever maintains the table expires its snapshots.")
+        raise NotFound(what, "The table's own maintenance has expired it.")
     today = table.schema()
     then = today if state is None else table.schemas().get(state.schema_id, today)
     return list({field.name: field for field in (*then.fields, *today.fields)}.values())

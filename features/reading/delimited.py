@@ -131,5 +131,5 @@ def _other_width(file: Delimited, row: int, fields: int) -> BadInput:
     width = "1 field" if fields == 1 else f"{fields} fields"
     return BadInput(
         f"{file.file.name}, row {row}: {width} instead of {len(file.names)}",
-        "Put a value that contains the separator in quotes, and remove lines that are no rows.",
+        "Put a value that contains the separator in quotes, and remove lines that are not rows.",
     )

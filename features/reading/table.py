@@ -153,7 +153,9 @@ class WholeFiles:
         try:
             schema = pa.unify_schemas([*schemas, pa.schema(folders)], promote_options="permissive")
         except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
-            raise BadInput(f"the files do not fit together: {error}", "Read them apart.") from None
+            raise BadInput(
+                f"the files do not fit together: {error}", "Load them separately."
+            ) from None
         return cls(readers, needed, format, schema, Remarks() if remarks is None else remarks)
 
     def tables(self) -> Iterator[pa.Table]:

@@ -442,4 +442,4 @@ class StreamProcessor:
 
 
 def _no_log(source: Source) -> NoReturn:
-    raise NotFound(f"the log of {source.name} is not at hand", "Open the processor with open_log=.")
+    raise NotFound(f"the log of {source.name} is not open", "Open the processor with open_log=.")

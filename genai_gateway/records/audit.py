@@ -39,7 +39,9 @@ class AuditFile(Recorder):
         if len(self._waiting) >= _MOST_WAITING:
             self._write()
         if len(self._waiting) >= _MOST_WAITING:
-            raise Unavailable("the audit log cannot be written", "Ask the operator to free disk.")
+            raise Unavailable(
+                "the audit log cannot be written", "Ask the operator to free disk space."
+            )
 
     def _write(self) -> None:
         """Writes what waits; a line that does not fit is removed again, and stays."""

@@ -33,7 +33,7 @@ class InferRequest:
         """The number of rows. Raises BadInput if the tensors differ in it."""
         rows: set[int] = {tensor.values.shape[0] for tensor in self.tensors.values()}
         if len(rows) != 1:
-            raise BadInput(f"the inputs have {sorted(rows)} rows", "Send equally many in each.")
+            raise BadInput(f"the inputs have {sorted(rows)} rows", "Send the same number in each.")
         return rows.pop()
 
 

@@ -117,8 +117,8 @@ def _check_codes(name: str, values: NDArray[np.float64], count: int) -> None:
     known = np.isnan(values) | ((values >= 0) & (values < count) & (values == np.floor(values)))
     if not known.all():
         raise BadInput(
-            f"{values[~known][0]:g} is no code of the column {name!r}",
-            f"Send a place in its categories (0 to {count - 1}), or NaN for any other text.",
+            f"{values[~known][0]:g} is not a code of the column {name!r}",
+            f"Send an index into its categories (0 to {count - 1}), or NaN for any other text.",
         )
 
 

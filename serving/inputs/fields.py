@@ -124,7 +124,7 @@ def near_names(name: str, known: Sequence[str]) -> str:
     if near:
         return "Did you mean " + " or ".join(near) + "?"
     if not known:
-        return "None is known yet."
+        return "There are none yet."
     return "Known names: " + ", ".join(sorted(known)[:12]) + "."
 
 

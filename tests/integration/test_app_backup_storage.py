@@ -69,7 +69,7 @@ def test_an_earlier_backup_on_a_storage_is_found_by_its_address(
     first, stored = bucket, whole.at("files")
     stored.remove(max(stored.found(), key=lambda file: file.size).base_name)
     ran = tondo("restore", first)
-    assert (ran.code, "is not what was backed up" in ran.err) == (1, True)
+    assert (ran.code, "differs from what was backed up" in ran.err) == (1, True)
     assert labels(tondo) == {}
 
 

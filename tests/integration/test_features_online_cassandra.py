@@ -350,7 +350,7 @@ def test_a_killed_node_has_everything_when_it_is_back(cassandra: CassandraNode) 
 
 
 def test_what_is_erased_leaves_the_disk(cassandra: CassandraNode) -> None:
-    """Once its time is over and the tables are compacted, no file has the key or a cell."""
+    """Once its end time has passed and the tables are compacted, no file has the key or a cell."""
     secret, folder = secrets.token_hex(16).encode(), cassandra.process.log.parent
 
     def held() -> str:

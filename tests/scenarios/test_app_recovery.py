@@ -153,7 +153,7 @@ def kill_a_restart(platform: Installation, control: set[int]) -> None:
 def test_a_killed_control_loop_comes_back_and_goes_on(
     platform: Installation, served: int, second: int, movable: None, bodies: Sequence[Body]
 ) -> None:
-    """Predictions go on without it; it comes back; an alias moved afterwards takes effect."""
+    """Predictions continue without it; it comes back; an alias moved afterwards takes effect."""
     with Traffic(platform, bodies) as traffic:
         dead = platform.pid(CONTROL)
         kill(dead)

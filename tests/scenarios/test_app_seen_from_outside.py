@@ -192,7 +192,7 @@ def test_the_control_api_answers_beside_predictions(platform: Installation, serv
 
 @pytest.mark.thorough
 def test_a_leaked_operator_key_is_replaced(platform: Installation, bodies: Sequence[Body]) -> None:
-    """Without a restart; the old one is refused at once, and predictions go on with the new one."""
+    """Without a restart; the old one is refused at once, and the new one gets predictions."""
     leaked = platform.key
     platform.tondo("keys", "revoke", "operator")
     platform.tondo("up")

@@ -274,5 +274,5 @@ def test_a_mailbox_gets_one_thread(tmp_path: Path) -> None:
 )
 def test_an_address_that_is_no_receiver_is_refused(tmp_path: Path, address: str) -> None:
     """The message has the line, and no secret of it."""
-    with pytest.raises(SettingsError, match="line 3 is no receiver"):
+    with pytest.raises(SettingsError, match="line 3 is not the address"):
         _sent(tmp_path, address)

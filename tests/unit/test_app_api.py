@@ -407,7 +407,7 @@ def test_what_is_wrong_is_said(
     with monkeypatch.context() as patch:
         patch.setattr(entrance, "MOST_HELD", 50_000)
         crowded = client.post("/api/v1/plan", content=body[:60_000], headers=header)
-        assert (crowded.status_code, "too much data at once" in crowded.text) == (503, True)
+        assert (crowded.status_code, "too many uploads" in crowded.text) == (503, True)
     assert client.post("/api/v1/plan", content=body[:60_000], headers=header).status_code == 400
     versions = client.get("/api/v1/models", headers=header).json()
     assert [version["metrics"] for version in versions] == [{"auc": None}, {"auc": 0.7}]

@@ -120,7 +120,7 @@ def test_a_record_that_is_gone_is_missed(platform: Platform, tondo: Tondo) -> No
     record.write_bytes(b"".join(lines[:2]))
     assert problems() == {}
     record.write_bytes(lines[0])
-    assert problems() == {"control/changes.jsonl": "it is gone, or has lost its end"}
+    assert problems() == {"control/changes.jsonl": "it is missing or truncated"}
     record.write_bytes(b"".join([lines[0], *lines[2:]]))
     assert set(problems()) == {"control/changes.jsonl", "other changes"}
     record.unlink()

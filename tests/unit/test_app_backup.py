@@ -151,7 +151,7 @@ def test_a_damaged_backup_changes_nothing(shop: Path, tondo: Tondo, harm: Any) -
     tondo("backup", "../backups")
     harm(next((shop.parent / "backups").rglob("manifest.json")))
     ran = tondo("restore", "../backups")
-    assert (ran.code, "is not what was backed up" in ran.err) == (1, True)
+    assert (ran.code, "differs from what was backed up" in ran.err) == (1, True)
     assert labels(tondo) == {}
     assert [path.name for path in shop.glob(".tondo*")] == [".tondo"]
 

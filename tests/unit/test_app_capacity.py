@@ -112,9 +112,9 @@ def test_a_report_replaces_what_it_has(tmp_path: Path) -> None:
     ("text", "told"),
     [
         ("{", "not JSON"),
-        ("[1]", "no report"),
-        ('{"name": "serving"}', "no report"),
-        ('{"name": "gateway", "values": {"a": 1}}', "no figure that plans rest on"),
+        ("[1]", "not a benchmark report"),
+        ('{"name": "serving"}', "not a benchmark report"),
+        ('{"name": "gateway", "values": {"a": 1}}', "no figures that a plan"),
     ],
 )
 def test_what_is_no_report_is_refused(tmp_path: Path, text: str, told: str) -> None:

@@ -68,8 +68,14 @@ def test_a_chain_has_no_chain_as_its_part() -> None:
     [
         ([FRAUD], "at least 2 items"),
         ([FRAUD, FRAUD], "two parts are called 'fraud'"),
-        ([{**FRAUD, "reads": {"amount": "simple"}}, SIMPLE], "'simple', which is no earlier part"),
-        ([FRAUD, {**SIMPLE, "reads": {"amount": "simple"}}], "'simple', which is no earlier part"),
+        (
+            [{**FRAUD, "reads": {"amount": "simple"}}, SIMPLE],
+            "'simple', which is not an earlier part",
+        ),
+        (
+            [FRAUD, {**SIMPLE, "reads": {"amount": "simple"}}],
+            "'simple', which is not an earlier part",
+        ),
         ([FRAUD, {**SIMPLE, "when": {"fraud": []}}], "at least 1 item"),
     ],
 )

@@ -36,7 +36,7 @@ PAGES = {
     "/models/shop.fraud:2": "Beside the champion",
     "/features": "2 features",
     "/features?text=mean": "1 feature with these words",
-    "/features/spending": "Who would notice a change",
+    "/features/spending": "Affected by a change",
     "/runs": "no rows",
     "/changes": "champion",
     "/automation": "watch",
@@ -52,7 +52,7 @@ PAGES = {
     "/llm": "75%",
     "/erasures": "20260101-000000-abcdef",
     "/erasures/20260101-000000-abcdef": "of 3 files still contains the key",
-    "/lineage?of=feature/spending:mean_3h": "who stands to the right",
+    "/lineage?of=feature/spending:mean_3h": "everything to its right",
 }
 
 

@@ -73,10 +73,10 @@ def test_related_tables_become_features(tondo: Tondo, tmp_path: Path) -> None:
     done = tondo("init", tmp_path / "shop", "--data", tmp_path, "--predict", "returned")
     assert done.code == 0, done.err
     assert (
-        "Left out: refund, because whether refund is filled in tells 100% of the outcome"
+        "Left out: refund, because whether refund is filled in explains 100% of the outcome"
         in done.err
     )
-    assert "Requests bring amount." in done.err
+    assert "Requests supply amount." in done.err
     text = (tmp_path / "shop" / "definitions.py").read_text()
     assert '"country": f.last(f.col("country"))' in text
     assert "customer_orders = f.FeatureView" in text

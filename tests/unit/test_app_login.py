@@ -71,7 +71,7 @@ def test_people_sign_in_once(tondo: Any, provider: IdentityProvider, home: Path)
     ran = tondo("logout")
     assert (ran.code, ran.out) == (0, f"signed out of {url}\n")
     assert provider.asked[-1] == "/revoke"
-    with pytest.raises(Unauthorized, match="nobody is signed in"):
+    with pytest.raises(Unauthorized, match="you are not signed in"):
         bearer(url)
     assert tondo("logout").out == "You are not signed in anywhere.\n"
     ran = tondo("logout", url)

@@ -89,7 +89,7 @@ def test_replicas_that_need_something_else_are_replaced(bench: Bench) -> None:
     own = {"family": FAMILY, "replicas": "own"}
     for wrong, said in (
         ({"family": FAMILY, "gpus": 1}, "add replicas: own"),
-        ({**own, "gpus": 1.5}, "a part of one GPU"),
+        ({**own, "gpus": 1.5}, "a fraction of one GPU"),
         ({**own, "gpu_type": "T4"}, "add gpus: 1"),
     ):
         with pytest.raises(BadInput, match=said):

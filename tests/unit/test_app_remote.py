@@ -358,6 +358,6 @@ def test_nobody_takes_all_places(platform: Platform, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr(Desk, "_is_running", lambda desk, place: True)
     for _ in range(4):
         desk.receive("me", "rows.csv", b"")
-    with pytest.raises(Unavailable, match="4 pieces of your work"):
+    with pytest.raises(Unavailable, match="4 of your operations"):
         desk.begin("me", platform.home.root, LISTING)
     assert desk.begin("you", platform.home.root, LISTING)

@@ -166,7 +166,7 @@ def test_nothing_is_lost_while_the_platform_is_down(bench: Ruled) -> None:
     bench.rule(when="version", then="promote")
     bench.restart()
     assert not bench.look()
-    assert bench.why("Waited") == "version: nothing that concerns it has happened yet"
+    assert bench.why("Waited") == "version: no matching event has happened yet"
     bench.register(champion=False, auc=0.8)
     bench.restart()
     assert bench.look()
@@ -343,7 +343,7 @@ def test_rules_hear_of_rollouts_and_alerts(bench: Ruled) -> None:
         f"{FAMILY}:1 is served by Deployment/fraud",
         f"{FAMILY}:2 became champion",
         f"{FAMILY}:2 has an alert of Deployment/fraud: the error budget is spent",
-        f"{FAMILY}:2 was taken back by Deployment/fraud",
+        f"{FAMILY}:2 was rolled back by Deployment/fraud",
     ]
 
 

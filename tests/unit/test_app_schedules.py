@@ -141,7 +141,7 @@ def test_a_schedule_trains_at_its_times_and_never_twice_at_once(world: World) ->
     asked = world.asked[0]
     assert (asked.family, asked.settings, asked.promote) == (FAMILY, {"max_depth": "2"}, True)
     assert asked.if_new
-    assert asked.why == "Schedule/s: it was time at 2026-12-21T13:00:00Z"
+    assert asked.why == "Schedule/s: it was due at 2026-12-21T13:00:00Z"
     assert world.look(HOUR) == 1
     assert "has not ended" in world.why()
     world.end()

@@ -70,10 +70,10 @@ def archive(name: str, size: int) -> bytes:
 @pytest.mark.parametrize(
     ("content", "why"),
     [
-        (b"", "no packed project"),
-        (b"print()", "no packed project"),
-        (archive("x.py", 9_999)[:-20], "no packed project"),
-        (archive("../x.py", 1), "no packed project"),
+        (b"", "not a project archive"),
+        (b"print()", "not a project archive"),
+        (archive("x.py", 9_999)[:-20], "not a project archive"),
+        (archive("../x.py", 1), "not a project archive"),
         (archive("x.py", 300_000_000), "too large"),
     ],
     ids=["empty", "text", "cut", "outside", "large"],  # archives contain the time

@@ -48,8 +48,8 @@ def test_a_wrong_search_is_refused_before_the_first_trial(
     for options, what, hint in (
         ("max_dept=2..8", "parameter max_dept", "max_depth"),
         ("subsample=0.5..1.5", "subsample=1.5", "another value"),
-        ("eta=0.1", "nothing is to be searched", "--set max_depth=2..8"),
-        ("eta=0.1..1 --max-cost 5", "price of an hour", "cpu_hour_price"),
+        ("eta=0.1", "no parameters to search", "--set max_depth=2..8"),
+        ("eta=0.1..1 --max-cost 5", "no hourly price", "cpu_hour_price"),
         ("eta=0.1..1 --search pbt --trials 3", "several members", "at least 4 trials"),
     ):
         ran = tondo("tune", "shop.returns", "--local", "--set", *options.split())

@@ -115,7 +115,7 @@ def test_an_experiment_keeps_what_its_versions_have_learned(
     catalog.write([Put(make("Experiment", "e", {"model": "fraud", "arms": arms}), 0)])
     versions = tuple(Candidate(each.version, each.digest) for each in gallery.list("shop.fraud"))
     course = Course(RUNNING, 1, versions[::-1])
-    for now, views in ((course, [OLD]), (stopped(course, "its time is over", 1), [])):
+    for now, views in ((course, [OLD]), (stopped(course, "its end time has passed", 1), [])):
         catalog.set_status("Experiment", "e", status_of_course(now, Status(), 0))
         assert kept(catalog, gallery) == views
 

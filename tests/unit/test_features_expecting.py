@@ -75,7 +75,7 @@ def test_files_and_streams_agree(tmp_path: Path, keep: bool) -> None:
     assert lake.scan("lake.sales")["amount"].to_pylist() == accepted
     assert block.accepted["amount"].to_pylist() == accepted
     assert (report.rows, report.refused) == (len(accepted), 5 - len(accepted))
-    assert any("count all the same" in remark for remark in report.remarks) == keep
+    assert any("but are kept" in remark for remark in report.remarks) == keep
 
 
 def test_rules_do_not_change_what_a_view_means() -> None:
@@ -127,5 +127,6 @@ def test_broken_rules_raise_an_alert(tondo: Tondo, tmp_path: Path) -> None:
     object.__setattr__(later, "clock", type("Later", (), {"now": lambda _: clock})())
     (alert,) = expectation_alerts(later)
     assert (
-        "0 rows came in the last day, not 3 to 9; no row has come for longer than 2h" in alert.text
+        "0 rows arrived in the last day, not 3 to 9; no row has arrived for more than 2h"
+        in alert.text
     )

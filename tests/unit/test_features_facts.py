@@ -48,7 +48,7 @@ def test_facts_hold_until_others_replace_them(tondo: Tondo, tmp_path: Path) -> N
     project.mkdir()
     (project / "definitions.py").write_text(DEFINITIONS)
     plan = tondo("apply", project, "--yes").out
-    assert "have always held" in plan
+    assert "has always been valid" in plan
     now = datetime.now(UTC)
     times = [datetime(1950, 1, 1, tzinfo=UTC), now, now + timedelta(days=2)]
     csv.write_csv(pa.table({"id": ["a"] * 3, "event_time": times}), spine)

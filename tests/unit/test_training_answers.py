@@ -89,7 +89,7 @@ def test_quantiles_hold_what_they_promise(tmp_path: Path) -> None:
 def test_what_is_no_probability_is_refused(kind: str, scores: list[float]) -> None:
     """Rounding and missing values are none of the model's faults, and other answers may be any."""
     answer = Answer(kind, ("a", "b") if kind == "classes" else ())
-    with pytest.raises(DamagedData, match="is no probability"):
+    with pytest.raises(DamagedData, match="is not a probability"):
         answer.check(np.array(scores))
     answer.check(np.array([0.0, np.nan, 1.0 + 1e-9]))
     Answer("value").check(np.array(scores))
@@ -98,7 +98,7 @@ def test_what_is_no_probability_is_refused(kind: str, scores: list[float]) -> No
 def test_a_model_that_returns_log_odds_is_not_registered(tmp_path: Path) -> None:
     """Its order is right, so that its metrics would not tell."""
     frame = frame_of(tmp_path, lambda table: pc.greater(delay(table), 0.0))
-    with pytest.raises(DamagedData, match="is no probability"):
+    with pytest.raises(DamagedData, match="is not a probability"):
         learnt(tmp_path, frame, parameters={"objective": "binary:logitraw"})
 
 

@@ -71,7 +71,7 @@ def test_the_page_has_the_numbers_of_the_evaluation(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        ("classes", ["Which classes it mixes up", "recall"]),
+        ("classes", ["Confusion between classes", "recall"]),
         ("value", ["Predicted and actual values", "Errors"]),
         ("quantiles", ["Coverage", "between the quantiles 0.1 and 0.9"]),
     ],

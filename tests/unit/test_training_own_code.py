@@ -206,7 +206,7 @@ def test_what_cannot_answer_is_refused(project: Path, tmp_path: Path, kind: Any)
     path = write_flights(tmp_path / "frame.parquet", ROWS)
     frame = TrainingFrame(flights_plan(), (path,), {"id": "set", "snapshots": {}})
     dataset = make_dataset(flights_model(ROWS), frame)
-    with pytest.raises(BadInput, match="Answerless is no class that can answer"):
+    with pytest.raises(BadInput, match="Answerless is not a class with a predict method"):
         custom_model(type("Answerless", (), {}), dataset)
     without_files = flights_model(ROWS, train=lambda _, data: custom_model(kind, data))
     with pytest.raises(DamagedData, match=r"FileNotFoundError: .*base\.txt"):

@@ -138,7 +138,7 @@ def test_impossible_ranges_are_refused(text: str, what: str) -> None:
 
 
 def test_ranges_lists_and_single_values() -> None:
-    """Values have the type that they are written with; a single one is no range."""
+    """Values have the type that they are written with; a single one is not a range."""
     space, fixed = read_space({
         "max_depth": "2..8", "eta": "1e-3..1:log", "hidden": "[64,32],[128]", "gamma": "0.5",
         "baselines": "a,b",

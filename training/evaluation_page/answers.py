@@ -87,7 +87,7 @@ def _quantiles(rows: Outcomes, answer: Answer) -> Data:
 
 
 def _ranking(rows: Outcomes, answer: Answer) -> Data:
-    """The mean label at the first places of all groups, as ranked and in the best order."""
+    """The mean label at the top of all groups, as ranked and in the best order."""
     group = rows.group if rows.group is not None else np.zeros(len(rows.label), dtype=np.int64)
     return {
         "places": [

@@ -147,14 +147,14 @@ def _coverage(levels: list[list[float]]) -> Chart:
 def _places(places: list[list[float]]) -> Chart:
     ranked, best = ([(row[0], row[k]) for row in places] for k in (1, 2))
     return Chart(
-        "Relevance by place",
-        Axis("place in the ranking", 1.0, max(2.0, float(len(places)))),
+        "Relevance by rank",
+        Axis("rank", 1.0, max(2.0, float(len(places)))),
         axis_of("mean label", [0.0, *(y for _, y in best)]),
         [
             Series("best order", best, "reference"),
             Series("this model", ranked, dots=True),
         ],
-        "The most relevant rows should be at the first places.",
+        "The most relevant rows should be at the top.",
     )
 
 

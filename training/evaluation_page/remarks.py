@@ -69,7 +69,7 @@ def _of_times(model: CanvasModel, dataset: Dataset) -> Iterator[str]:
     train, test = (_span(split, model.spine.time) for split in (dataset.train, dataset.test))
     if train is not None and test is not None and train[1] >= test[0]:
         yield (
-            "The times of training and test rows overlap. If the model shall predict the future, "
+            "The times of training and test rows overlap. If the model is to predict the future, "
             "it will be worse at that than here."
         )
 
@@ -85,7 +85,7 @@ def _span(split: Split, time: str) -> tuple[int, int] | None:
 def _of_labels(dataset: Dataset) -> Iterator[str]:
     test, answer = dataset.test.label, dataset.answer
     if len(test) < _FEW_ROWS:
-        yield f"There are only {len(test):,} test rows, so that all numbers are rough."
+        yield f"There are only {len(test):,} test rows, so all numbers are rough."
     if answer.kind == "probability" and len(np.unique(test)) < 2:
         yield "All test rows have the same outcome: nothing can be said about the model."
     if answer.kind != "classes":

@@ -1,4 +1,4 @@
-"""What each feature is worth to a model: by its trees, by doing without it, and row by row."""
+"""Feature importance to a model: by its trees, by doing without it, and row by row."""
 
 from __future__ import annotations
 

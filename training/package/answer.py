@@ -61,7 +61,7 @@ class Answer:
         wrong = scores[(scores < -_ROUNDING) | (scores > 1 + _ROUNDING)]
         if wrong.size:
             raise DamagedData(
-                f"the model answers {wrong[0]:.4g}, which is no probability",
+                f"the model answers {wrong[0]:.4g}, which is not a probability",
                 "If these are log-odds, let the model return probabilities: in XGBoost, with the "
                 "objective binary:logistic. Or declare what it returns: answer='value'.",
             )

@@ -113,7 +113,7 @@ def token_columns(
         expr = _plain(declared)
         if _checked(name, expr, schema, plan.name) != TEXT:
             raise DefinitionError(
-                f"column {name!r} is no text, and a text model reads nothing else",
+                f"column {name!r} is not a text, and a text model reads nothing else",
                 "Leave it out, or turn it into a text with cast(str).",
             )
         matrix.append(MatrixColumn(name, expr, length, tokenizer=tokenizer))

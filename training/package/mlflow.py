@@ -33,7 +33,7 @@ def file_in(folder: Path, scratch: Path) -> Path:
         raise DamagedData(f"{folder / 'MLmodel'} cannot be read: {error}") from error
     if file is None:
         if "python_function" not in flavours:
-            raise BadInput(f"{folder} has a model that MLflow cannot ask: {', '.join(flavours)}")
+            raise BadInput(f"{folder} has a model that MLflow cannot call: {', '.join(flavours)}")
         whole = shutil.make_archive(str(scratch / "model"), "zip", folder)
         return Path(whole).rename(scratch / f"model{ARCHIVE}")
     if folder.resolve() not in file.resolve().parents:

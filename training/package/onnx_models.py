@@ -42,7 +42,7 @@ def with_one_input(content: bytes) -> bytes:
         kind = column.type.tensor_type.elem_type
         if kind not in (TensorProto.FLOAT, TensorProto.DOUBLE):
             raise DamagedData(
-                f"its input {column.name!r} is no floating-point number, so no value may be "
+                f"its input {column.name!r} is not a floating-point number, so no value may be "
                 "missing",
                 "Export the model with inputs of type float.",
             )

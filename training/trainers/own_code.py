@@ -44,7 +44,7 @@ def custom_model(
     predict = getattr(kind, "predict", None)
     source = getattr(getattr(predict, "__code__", None), "co_filename", "")
     if not Path(source).is_file():
-        raise BadInput(f"{kind.__name__} is no class that can answer", _CLASS)
+        raise BadInput(f"{kind.__name__} is not a class with a predict method", _CLASS)
     own, project = import_folders(Path(source))
     code = {file.relative_to(project).as_posix(): file for file in _code_in(own, project)}
     loaded = files_in(Path(files)) if files is not None else {}

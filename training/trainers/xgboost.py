@@ -357,7 +357,7 @@ def _hint_for(unused: str) -> str:
     if first in _ROUNDS:
         return "The number of rounds is an argument of the model itself: rounds."
     if first in known:
-        return "It does not go with the booster or the tree method: remove it."
+        return "It is incompatible with the booster or the tree method: remove it."
     return did_you_mean(first, known, "parameters")
 
 

@@ -50,7 +50,8 @@ class Journal:
         now = orjson.loads(orjson.dumps(about, option=orjson.OPT_NON_STR_KEYS))
         if changed := [name for name in now if before.get(name) != now[name]]:
             raise Conflict(
-                f"the search cannot go on, because this has changed: {', '.join(changed)}", _HINT
+                f"the search cannot be resumed, because this has changed: {', '.join(changed)}",
+                _HINT,
             )
 
     def write(self, trial: Trial) -> None:

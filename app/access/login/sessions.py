@@ -97,7 +97,7 @@ def sign_out(url: str) -> None:
     with locked(_folder() / "lock"):
         if not _file(url).exists():
             others = ", ".join(signed_in()) or "no platform"
-            raise NotFound(f"nobody is signed in to {url}", f"You are signed in to {others}.")
+            raise NotFound(f"you are not signed in to {url}", f"You are signed in to {others}.")
         with suppress(TondoError):  # without the provider's help, they expire by themselves
             session = _read(url)
             client, refresh_token = Client(session.offer, _CLOCK), session.tokens.refresh_token
@@ -137,7 +137,7 @@ def _read(url: str) -> _Session:
         data = json.loads(_file(url).read_text())
         return _Session(url, Offer(**data["offer"]), Tokens(**data["tokens"]))
     except FileNotFoundError:
-        raise Unauthorized(f"nobody is signed in to {url}", _again(url)) from None
+        raise Unauthorized(f"you are not signed in to {url}", _again(url)) from None
     except (ValueError, TypeError, KeyError):
         raise Unauthorized(f"{_file(url)} is damaged", _again(url)) from None
 

@@ -52,7 +52,7 @@ def enter(request: Request, ticket: str = "") -> Response:
     """Opens a session with a ticket of ``tondo console``."""
     header = _sessions(request).redeem(ticket)
     if header is None:
-        problem = "The link was used already, or is too old. Run tondo console again."
+        problem = "The link has expired or was already used. Run tondo console again."
         return page("sign-in", None, 401, problem=problem, next="")
     return _opened(request, header)
 

@@ -56,7 +56,7 @@ def stream(request: Request, platform: Installed, who: Caller, source: str) -> H
         )
         for name, title, unit in (
             (_LAG, "Time until an event was online", "seconds"),
-            (_BACKLOG, "Events that wait", "events"),
+            (_BACKLOG, "Waiting events", "events"),
         )
     ]
     charts = [chart for chart in drawn if chart is not None]
@@ -108,7 +108,7 @@ def proof(platform: Installed, who: Caller, erasure: str) -> HTMLResponse:
     for each in observations.erasures(platform, who):
         if each["erasure"] == erasure:
             return page("proof", who, proof=each)
-    raise NotFound(f"there is no erasure {erasure!r} that you may see", "Choose one of the list.")
+    raise NotFound(f"there is no erasure {erasure!r} that you may see", "Choose one from the list.")
 
 
 @routes.add("GET", "/lineage", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)

@@ -205,7 +205,7 @@ def runs(
 
 @routes.add("GET", "/automation", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def automation(platform: Installed, who: Caller, after: str = "") -> HTMLResponse:
-    """What the platform does by itself: monitors, rules, schedules and experiments."""
+    """What the platform does automatically: monitors, rules, schedules and experiments."""
     stored, following = page_of(platform, who, *_AUTOMATIC, limit=_PAGE, after=after)
     rows = [
         {**each, "said": [c["message"] for c in each["status"]["conditions"] if c["message"]]}

@@ -56,7 +56,7 @@ class Tracking:
             who = await run_in_threadpool(self._identify, headers)
             project = _project_of(who, headers.get(_WORKSPACE, ""))
             if _OFFERED.fullmatch(path) is None:
-                raise NotFound(f"{path} is not offered here", "Use MLflow's own server for it.")
+                raise NotFound(f"{path} is not supported here", "Use MLflow's own server for it.")
             refuse_without(who, _role_for(scope["method"], path), project or EVERYWHERE)
         except TondoError as error:
             status, title = status_of(error)

@@ -149,7 +149,7 @@ def _left_out(
             continue
         is_id = column.is_unique and _is_id(column)
         if has_same_row and (why := leak(name, _numbers(column)[rows], outcomes, is_id=is_id)):
-            yield name, f"{why}: is it known before?"
+            yield name, f"{why}: is it known in advance?"
         elif has_same_row and _comes_with(column, outcome.column):
             yield name, f"it is only filled in when {outcome.column.name} is"
         elif time and column.dtype == "time" and _is_later(column, table.columns[time]):
@@ -157,7 +157,7 @@ def _left_out(
         elif column.distinct < 2 and name != SERIES:
             yield name, "it has the same value in all rows"
         elif is_id or (column.dtype == "str" and column.distinct > column.known // 2):
-            yield name, "nearly every row has a value of its own"
+            yield name, "it is unique in nearly every row"
 
 
 def _is_id(column: Column) -> bool:

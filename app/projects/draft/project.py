@@ -91,7 +91,7 @@ def _decided(choices: Choices) -> Iterator[str]:
     if choices.time:
         yield f"A row of {main.name} happens at {choices.time}; the newest rows test the model."
     if choices.inputs:
-        yield f"Requests bring {', '.join(choices.inputs)}."
+        yield f"Requests supply {', '.join(choices.inputs)}."
     for history in choices.histories:
         keys = " and ".join(history.keys)
         yield f"The platform knows what {history.table.name} had for the same {keys}."

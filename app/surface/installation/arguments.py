@@ -65,5 +65,5 @@ def length_text(length: Length | None) -> str | None:
         return length
     exact = length if isinstance(length, int) else length // timedelta(microseconds=1)
     if exact % MILLISECOND:
-        raise BadInput(f"{exact} µs is no whole number of milliseconds", "Round it.")
+        raise BadInput(f"{exact} µs is not a whole number of milliseconds", "Round it.")
     return f"{exact // MILLISECOND}ms"

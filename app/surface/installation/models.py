@@ -65,7 +65,7 @@ class Models(Calls):
         return Result(self._do(operations.models.lineage, reference=reference))
 
     def model_health(self, family: str = "") -> Listing:
-        """How well models are looked after: the findings on each champion, the worst first."""
+        """How well models are maintained: the findings on each champion, the worst first."""
         return Listing(self._do(operations.models.health, family=family))
 
     def label(self, reference: str, /, **labels: str | None) -> Result:

@@ -24,7 +24,7 @@ class Running(Calls):
         return Listing(self._do(operations.running.status))
 
     def home(self) -> Result:
-        """What needs somebody, what is promised and asked, and how far the streams are."""
+        """What needs attention, service levels, traffic and stream lag."""
         return Result(self._do(operations.overview.home))
 
     def doctor(self) -> Listing:
@@ -45,7 +45,7 @@ class Running(Calls):
         return Result(self._do(operations.running.silence, request=request))
 
     def test_alerts(self) -> None:
-        """Sends an alert to the webhook now, to see whether it arrives."""
+        """Sends a test alert to all receivers."""
         self._do(operations.running.test_alerts)
 
     def logs(self, request_id: str = "", since: str = "1d") -> Listing:
@@ -53,7 +53,7 @@ class Running(Calls):
         return Listing(self._do(operations.running.read_logs, request=request_id, since=since))
 
     def rollout(self, deployment: str, order: str = "", *, reason: str = "") -> Result:
-        """Shows how a new version takes over, or orders it to pause, resume, promote or abort.
+        """Shows how a new version takes over, or pauses, resumes, promotes or aborts it.
 
         The order ``undo`` returns to the version before.
         """
@@ -65,7 +65,7 @@ class Running(Calls):
         )
 
     def check_rollout(self, deployment: str) -> Result:
-        """Compares how answers turned out, and takes back a new version that is worse."""
+        """Compares the outcomes of both versions, and rolls a worse one back."""
         title = f"rollout {deployment}"
         return Result(self._work(operations.running.check_rollout, title, deployment=deployment))
 

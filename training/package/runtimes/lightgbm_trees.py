@@ -59,7 +59,7 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
     parts = int(about["num_tree_per_iteration"])
     is_served = categories is not None
     if is_served and (objective not in TRANSFORM_OF or "average_output" in about):
-        raise DamagedData(f"the scores of {objective} are no plain sum of trees")
+        raise DamagedData(f"the scores of {objective} are not a plain sum of trees")
     slopes = [option for option in options if option.startswith("sigmoid:")]
     if is_served and slopes not in ([], ["sigmoid:1"]):
         raise DamagedData("its probabilities have a slope of their own")

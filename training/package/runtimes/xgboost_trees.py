@@ -41,7 +41,7 @@ def forest_of(model: Mapping[str, Any], categories: Sequence[int]) -> Forest:
     learner = model["learner"]
     booster, objective = learner["gradient_booster"], learner["objective"]["name"]
     if booster["name"] != "gbtree" or objective not in TRANSFORM_OF:
-        raise DamagedData(f"{booster['name']} with {objective} is no plain sum of trees")
+        raise DamagedData(f"{booster['name']} with {objective} is not a plain sum of trees")
     trees, transform = booster["model"]["trees"], TRANSFORM_OF[objective]
     sizes = np.array([len(tree["left_children"]) for tree in trees])
     starts = np.cumsum(sizes) - sizes

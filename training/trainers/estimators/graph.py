@@ -51,7 +51,7 @@ def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]]) -> G
     if len(steps) < 2 or not isinstance(steps[0], ColumnTransformer):
         names = list(pipeline.feature_names_in_)
         if any(name in texts for name in names):
-            raise NotConvertible("it reads texts, but its first step is no ColumnTransformer")
+            raise NotConvertible("it reads texts, but its first step is not a ColumnTransformer")
         model = converted(_without_names(pipeline), len(names))
         return Graph(model.SerializeToString(), dict.fromkeys(names))
     parts = [*_parts(steps[0], frame, texts)]
@@ -272,7 +272,7 @@ def converted(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
     try:
         model = to_onnx(estimator, initial_types=kind, options=options, target_opset=OPSET)
     except Exception as error:  # each converter has errors of its own
-        raise NotConvertible(f"{type(last).__name__} has no form in ONNX") from error
+        raise NotConvertible(f"{type(last).__name__} has no ONNX equivalent") from error
     if model.functions:
         raise NotConvertible(f"{type(last).__name__} needs functions in ONNX")
     return model
