@@ -29,7 +29,7 @@ def ask(url: str, hint: str, form: Mapping[str, str] | None = None) -> Answer:
             data=form,
             timeout=SECONDS,
             trust_env=not is_on_loopback(url),  # a proxy cannot reach this machine's own addresses
-            verify=_authorities(),
+            verify=authorities(),
         )
         body = answer.json()
     except (httpx.HTTPError, httpx.InvalidURL, ValueError) as error:
@@ -40,7 +40,7 @@ def ask(url: str, hint: str, form: Mapping[str, str] | None = None) -> Answer:
 
 
 @cache
-def _authorities() -> SSLContext:
+def authorities() -> SSLContext:
     """Whose certificates are trusted; reading them takes longer than most requests."""
     import httpx
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import shutil
+import signal
 import threading
 from collections.abc import Callable, Sequence
 
@@ -13,7 +14,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.lifecycle.head import haproxy_folder, is_starting
 from tondo.app.lifecycle.processes import end, processes_of
 from tondo.app.platform.change_record import PLATFORM, try_on_record
-from tondo.app.platform.cluster import Cluster, connect, read_cluster, same_process
+from tondo.app.platform.cluster import Cluster, connect, read_cluster, running_cluster, same_process
 from tondo.app.platform.compose import Platform
 
 Report = Callable[[str, int, int], None]
@@ -41,6 +42,26 @@ def down(platform: Platform, report: Report) -> str:
     ended = forget(platform, cluster)
     report("done", _STEPS, _STEPS)
     return f"down: {ended} processes stopped" if ended else "nothing to do: it had already stopped"
+
+
+def await_stop(platform: Platform) -> None:
+    """Waits for SIGTERM, Ctrl-C or ``tondo down``.
+
+    Raises Unavailable if Ray dies instead, so that a service manager starts the platform again.
+    """
+    import ray
+
+    ray.shutdown()  # a connected process would be killed together with Ray
+    stop = threading.Event()
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, lambda *_: stop.set())
+    while running_cluster(platform.home.cluster) and not stop.wait(1.0):
+        pass
+    # `tondo down` removes the record once Ray has ended.
+    for _ in range(int(_GRACE_SECONDS)):
+        if not platform.home.cluster.exists() or stop.wait(1.0):
+            return
+    raise Unavailable("Ray has ended unexpectedly", f"Read {platform.home.ray_log}.")
 
 
 def _finish(cluster: Cluster, places: Sequence[int]) -> None:

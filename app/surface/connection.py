@@ -123,6 +123,7 @@ class Connection:
         """The answer to a request, whose body has not been read yet."""
         import httpx
 
+        from tondo.app.access.json_requests import authorities
         from tondo.app.access.login import bearer
         from tondo.app.access.private_urls import is_on_loopback
 
@@ -135,6 +136,7 @@ class Connection:
                 headers={"Authorization": f"Bearer {key}", PROJECT_HEADER: self.project},
                 timeout=_SECONDS,
                 trust_env=not is_on_loopback(self.url),  # the key is nothing for a proxy there
+                verify=authorities(),
                 **body,
             ) as answer:
                 if answer.status_code >= 400:

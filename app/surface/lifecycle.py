@@ -21,6 +21,9 @@ def up(
     address: Annotated[
         str | None, typer.Option("--address", help="Use this Ray cluster instead of starting one.")
     ] = None,
+    block: Annotated[
+        bool, typer.Option("--block", help="Stay in the foreground, and stop on SIGTERM or Ctrl-C.")
+    ] = False,
 ) -> None:
     """Start Ray and the platform's services.
 
@@ -39,7 +42,13 @@ def up(
         variables = cluster.for_rays_commands.items()
         exported = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)
         note(f"for Ray's commands: export {exported}")
-    show_next()
+    if block:
+        from tondo.app.lifecycle.down import await_stop
+
+        await_stop(platform())
+        down()
+    else:
+        show_next()
 
 
 def restart(
