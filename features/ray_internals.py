@@ -7,6 +7,7 @@ pyproject.toml allows.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -256,6 +257,20 @@ def mute_warnings() -> None:
     import ray
 
     ray._private.worker._worker_logs_enabled = False
+
+
+def disconnect() -> None:
+    """Ends this process's connection to Ray, and before it the threads of Serve's handles.
+
+    Those of an application that scales report their load in the background. Without a connection,
+    their next call would start a new cluster. In public, only stopping Serve itself ends them.
+    """
+    import ray
+
+    context = sys.modules.get("ray.serve.context")
+    if context is not None and context._global_client is not None:
+        context._global_client.shutdown_cached_handles()
+    ray.shutdown()
 
 
 def unlisted(namespace: str) -> str:

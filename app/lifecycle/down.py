@@ -16,6 +16,7 @@ from tondo.app.lifecycle.processes import end, processes_of
 from tondo.app.platform.change_record import PLATFORM, try_on_record
 from tondo.app.platform.cluster import Cluster, connect, read_cluster, running_cluster, same_process
 from tondo.app.platform.compose import Platform
+from tondo.features.ray_internals import disconnect
 
 Report = Callable[[str, int, int], None]
 _STEPS = 3
@@ -49,9 +50,7 @@ def await_stop(platform: Platform) -> None:
 
     Raises Unavailable if Ray dies instead, so that a service manager starts the platform again.
     """
-    import ray
-
-    ray.shutdown()  # a connected process would be killed together with Ray
+    disconnect()  # a connected process would be killed together with Ray
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
@@ -83,9 +82,7 @@ def _ask_to_finish(cluster: Cluster, places: Sequence[int]) -> None:
         if not cluster.owned:  # our own cluster's chores end with it
             stop_chores(cluster)
     with contextlib.suppress(Exception):
-        import ray
-
-        ray.shutdown()
+        disconnect()
 
 
 def forget(platform: Platform, cluster: Cluster) -> int:

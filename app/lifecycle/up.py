@@ -45,6 +45,7 @@ from tondo.app.platform.settings import (
     deprecations,
     lacking_for_nodes,
 )
+from tondo.features.ray_internals import disconnect
 from tondo.training.gallery.lock import WriterLock
 
 Report = Callable[[str, int, int], None]
@@ -89,9 +90,7 @@ def up(platform: Platform, address: str | None, report: Report, also: Start | No
         except BaseException:
             if cluster.owned:
                 with suppress(Exception):  # Ray cannot be imported again after Ctrl-C during that
-                    import ray
-
-                    ray.shutdown()
+                    disconnect()
                 forget(platform, cluster)
             raise
         return f"up in {time.monotonic() - began:.1f} s: {_where(cluster)}"
