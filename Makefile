@@ -29,7 +29,7 @@ PIP_SETTINGS = \
 	export UV_HTTP_TIMEOUT="$${UV_HTTP_TIMEOUT:-300}"
 
 .DEFAULT_GOAL := help
-.PHONY: help setup check format test test-all test-ray test-release fuzz demo cluster-demo dist env bench lock clean
+.PHONY: help setup check format docs test test-all test-ray test-release fuzz demo cluster-demo dist env bench lock clean
 
 help: ## list every target
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -47,7 +47,7 @@ $(READY): requirements.lock pyproject.toml hatch_build.py features/native.c
 	@touch $@
 
 # What tests, checks and benchmarks need besides: all extras, and tools.
-check format test test-all test-ray test-release fuzz cluster-demo bench: $(TOOLS)
+check format docs test test-all test-ray test-release fuzz cluster-demo bench: $(TOOLS)
 
 $(TOOLS): requirements-dev.lock | $(READY)
 	@$(PIP_SETTINGS); export VIRTUAL_ENV=$(CURDIR)/$(VENV); set -x; \
@@ -69,6 +69,9 @@ $(TYPES):
 format: setup ## format the code and apply lint fixes
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
+
+docs: setup ## write the generated pages in docs/reference
+	$(BIN)/python -m tests.reference
 
 test: setup ## test what a change usually breaks (10 minutes; some: make test PYTEST="-k words")
 	$(PYTEST_ALL) -m "not thorough and not release" $(PYTEST) $(TESTS)

@@ -1,4 +1,4 @@
-# Tondo on AWS: `ray up cluster.yaml` in a clone of the repository. docs/clusters.md says what the
+# Tondo on AWS: `ray up cluster.yaml` in a clone of the repository. docs/production.md says what the
 # account and the servers need. For machines that you have: configs/on-premises.yaml
 cluster_name: tondo
 max_workers: 40
@@ -47,7 +47,7 @@ rsync_exclude: [.git, .venv, .tondo]
 rsync_filter: [.gitignore]
 
 setup_commands:
-  # The settings of Tondo, with the addresses of its servers (docs/settings.md).
+  # The settings of Tondo, with the addresses of its servers (docs/reference/settings.md).
   - |
     cat > ~/tondo.yaml <<'END'
     home: ~/tondo-home

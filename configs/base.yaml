@@ -1,146 +1,146 @@
 # Every setting with its default. A file given by --config or TONDO_CONFIG overrides these values.
 # TONDO_<GROUP>_<NAME> overrides both (TONDO_HTTP_PORT=8001), and TONDO_HOME sets home.
 
-home: .tondo                    # all state, relative to the current directory
+home: .tondo                    # all state; relative to the current directory
 
 http:
-  host: 127.0.0.1               # any other address is reachable from outside
-  port: 8000
-  auth: "on"                    # "off" only on loopback
-  api: auto                     # the control API, a process of its own
+  host: 127.0.0.1               # any address but loopback is reachable from outside
+  port: 8000                    # predictions, events, control API, console and gateway
+  auth: "on"                    # whether requests need a key; "off" only on loopback
+  api: auto                     # the control API; auto starts it on first use if host is loopback
 
-sign_on:                        # single sign-on for people, by OpenID Connect
-  issuer: ""                    # the provider's https address, as it writes it; empty: API keys only
-  client_id: ""                 # of a public client that may redirect to http://127.0.0.1
-  public_client_secret: ""      # anybody can read it; only for providers that demand one even so
-  audiences: ""                 # comma-separated: more audiences whose tokens are accepted
-  name_claim: ""                # whom a token names; empty: the verified e-mail, else the subject
-  groups_claim: groups
-  scopes: openid profile email offline_access
-  operators: ""                 # comma-separated: people, or groups as group:NAME, who may do everything
-  viewers: ""                   # who may see all projects; *: everybody who signs in
+sign_on:
+  issuer: ""                    # the OpenID Connect provider, exactly as its tokens name it
+  client_id: ""                 # a public client that may redirect to http://127.0.0.1
+  public_client_secret: ""      # only for providers that demand one; anyone can read it
+  audiences: ""                 # comma-separated: further audiences to accept
+  name_claim: ""                # empty: the verified e-mail address, else the subject
+  groups_claim: groups          # the claim that lists a person's groups
+  scopes: openid profile email offline_access # requested at sign-in
+  operators: ""                 # comma-separated people, or groups as group:NAME
+  viewers: ""                   # the same, for viewers of all projects; * is everyone who signs in
 
 state:
-  url: ""                       # postgresql://user@host/database; empty: SQLite files in home
-  password_file: ""             # empty: the password of PGPASSWORD, PGPASSFILE or ~/.pgpass
+  url: ""                       # postgresql://user@host/database; needs storage.url
+  password_file: ""             # empty: PGPASSWORD, PGPASSFILE or ~/.pgpass
 
 storage:
-  url: ""                       # s3://bucket/folder, gs:// or abfss://; empty: folders in home
-  cache_bytes: 20000000000      # of copies on the disk of each node
+  url: ""                       # s3://, gs:// or abfss://; needs state.url
+  cache_bytes: 20000000000      # for local copies on each node
 
 ray:
   port: 6389                    # not Ray's usual 6379, which Redis uses too
-  temp_dir: ""                  # empty: Ray's default, so that `ray job submit` finds the cluster
-  num_cpus: 8                   # logical CPUs; at least as many as the machine has cores
-  object_store_bytes: 1000000000
+  temp_dir: ""                  # empty: Ray's default, where `ray job submit` finds the cluster
+  num_cpus: 8                   # logical CPUs; at least the machine's cores are used
+  object_store_bytes: 1000000000 # shared memory; at least 80 MB
 
 dashboard:
-  port: 8265
+  port: 8265                    # Ray's dashboard, on loopback
 
 metrics:
-  port: 9102                    # Ray's Prometheus endpoint
-  prometheus_url: http://127.0.0.1:9090     # used if there is one, for the charts in Ray's dashboard
-  grafana_url: http://127.0.0.1:3000        # as browsers reach it, too
+  port: 9102                    # Prometheus metrics, on loopback
+  prometheus_url: http://127.0.0.1:9090 # for the charts in Ray's dashboard
+  grafana_url: http://127.0.0.1:3000 # the same, as browsers reach it
 
 serving:
-  replicas: auto
-  max_replicas: 0               # if larger than replicas, the number of replicas follows the load
-  replica_cpus: 0.5
-  max_in_flight: 256
-  own_tiers: ""                 # such as "1,4": tiers with dedicated replicas, under /t1 and /t4
+  replicas: auto                # auto: 2; on loopback 1 until load or a model of tier 1 or 2 needs 2
+  max_replicas: 0               # if larger than replicas, their number follows the load
+  replica_cpus: 0.5             # logical CPUs that a replica reserves
+  max_in_flight: 256            # concurrent requests per replica
+  own_tiers: ""                 # tiers with dedicated replicas, such as "1,4"
   log_rate: 1.0                 # share of entities whose predictions are logged
   model_bytes: 1000000000       # memory for loaded models in each replica
-  haproxy_metrics_port: 9101
-  haproxy_stats_port: 8404
-  grpc_port: 0                  # the Open Inference Protocol over gRPC, on http.host; 0: off
-  first_replica_port: 30000
-  last_replica_port: 31000
+  haproxy_metrics_port: 9101    # Ray binds it to all interfaces
+  haproxy_stats_port: 8404      # Ray binds it to all interfaces
+  grpc_port: 0                  # the Open Inference Protocol over gRPC; 0: off
+  first_replica_port: 30000     # replicas listen on this range, behind HAProxy
+  last_replica_port: 31000      # the end of that range
 
 control:
-  interval_s: 2.0
-  validation_timeout_s: 120.0
-  staging_timeout_s: 60.0
+  interval_s: 2.0               # between two steps of the control loop
+  validation_timeout_s: 120.0   # to test a new model version
+  staging_timeout_s: 60.0       # for all replicas to load it
 
 alerts:
   webhook_url: ""               # receives every alert as JSON
-  webhook_secret_file: ""       # a file with the secret that signs them; empty: no signature
-  receivers_file: ""            # a file with addresses of chats, on-call tools and mailboxes
+  webhook_secret_file: ""       # the secret that signs them
+  receivers_file: ""            # lists chats, on-call tools and mailboxes
 
 traces:
-  url: ""                       # an OpenTelemetry collector, such as http://collector:4318/v1/traces
-  rate: 0.01                    # the share of requests that are traced; callers can mark others
+  url: ""                       # an OTLP collector, such as http://collector:4318/v1/traces
+  rate: 0.01                    # share of requests to trace, unless the caller decides
 
 stream:
-  flush_s: 1.0                  # the longest time until a streamed event is online
-  land_s: 60.0                  # interval at which streamed events are committed to the lake
-  snapshot_s: 300.0             # interval at which a worker's state is copied for other nodes
-  checkpoint_dir: ""            # with several nodes, a folder on the local disk of each; empty: in home
-  log: embedded                 # or kafka or redis, with which all nodes share the event logs
-  log_prefix: tondo.            # the names of topics and keys are this prefix and the stream's name
+  flush_s: 1.0                  # longest time until an event is online
+  land_s: 60.0                  # how often events are committed to the lake
+  snapshot_s: 300.0             # how often a worker's state is copied for other nodes
+  checkpoint_dir: ""            # a local folder on each node, if they share home
+  log: embedded                 # embedded, kafka or redis
+  log_prefix: tondo.            # of topics and keys
   log_timeout_s: 10.0           # a slower server counts as unavailable
   kafka_servers: 127.0.0.1:9092 # comma-separated
-  kafka_replication: 1          # copies of each event, if Tondo creates the topic; use 3 in production
-  kafka_tls: false
-  kafka_ca_file: ""             # PEM; the authority of the brokers, if the system does not know it
-  kafka_certificate_file: ""    # PEM; only for brokers that demand a certificate
-  kafka_key_file: ""
-  kafka_user: ""                # empty: without authentication
-  kafka_password_file: ""
-  kafka_mechanism: SCRAM-SHA-512   # or SCRAM-SHA-256 or PLAIN
-  registry_url: ""              # the schema registry of topics that others write
-  registry_user: ""
-  registry_password_file: ""
-  redis_url: redis://127.0.0.1:6379/0   # rediss:// with TLS
-  redis_password_file: ""
-  redis_replicas: 0             # replicas that must have an event before it is acknowledged
-  redis_must_fsync: true        # reject servers that acknowledge events before they are on disk
+  kafka_replication: 1          # for topics that Tondo creates; use 3 in production
+  kafka_tls: false              # whether the brokers speak TLS
+  kafka_ca_file: ""             # PEM, if the system does not know their authority
+  kafka_certificate_file: ""    # PEM, for brokers that demand a client certificate
+  kafka_key_file: ""            # its key
+  kafka_user: ""                # empty: no authentication
+  kafka_password_file: ""       # its password
+  kafka_mechanism: SCRAM-SHA-512 # or SCRAM-SHA-256 or PLAIN
+  registry_url: ""              # the schema registry of existing topics
+  registry_user: ""             # empty: no authentication
+  registry_password_file: ""    # its password
+  redis_url: redis://127.0.0.1:6379/0 # rediss:// for TLS
+  redis_password_file: ""       # its password
+  redis_replicas: 0             # that must have an event before it is acknowledged
+  redis_must_fsync: true        # reject servers that acknowledge before writing to disk
 
 lake:
-  future_tolerance_s: 86400     # events that claim to be available further in the future are rejected
-  snapshots_h: 24               # hours for which all snapshots of a table are kept
-  days: 90                      # days for which the last snapshot of each day is kept
-  unfinished_h: 24              # hours after which the files of unfinished writes are removed
-  maintain_s: 3600              # interval of lake maintenance while the platform is up; 0: never
-  catalog: ""                   # a catalog in .pyiceberg.yaml that lists the tables for other tools
-  catalog_prefix: tondo_        # before their names there
-  outside: ""                   # what keys below operator may read in place: s3://bucket,/data
+  future_tolerance_s: 86400     # events available further in the future are rejected
+  snapshots_h: 24               # hours to keep every snapshot
+  days: 90                      # days to keep the last snapshot of each day
+  unfinished_h: 24              # hours to keep the files of interrupted writes
+  maintain_s: 3600              # interval of maintenance; 0: never
+  catalog: ""                   # a catalog in .pyiceberg.yaml in which to publish the tables
+  catalog_prefix: tondo_        # of their names there
+  outside: ""                   # places that non-operators may read: s3://bucket,/data,kafka://broker:9092
 
 online:
-  cache_s: 60.0                 # how long a replica keeps decoded cells
-  cache_redis_url: ""           # a Redis for the cache that replicas share; empty: none
-  cache_redis_password_file: ""
+  cache_s: 60.0                 # how long a replica caches features; 0: not at all
+  cache_redis_url: ""           # a Redis or Redis Cluster as a shared cache
+  cache_redis_password_file: "" # its password
   cache_deadline_s: 0.1         # a slower shared cache is bypassed
-  cache_actors: 0               # feature-cache actors between the replicas and the store
-  shared_cache_s: 300.0         # maximum age of cells over all caches together
-  store: embedded               # or redis or cassandra, which all nodes share
+  cache_actors: 0               # cache processes between replicas and store, about 550 MiB each
+  shared_cache_s: 300.0         # maximum age across all caches; at most 300
+  store: embedded               # embedded, redis or cassandra
   deadline_s: 2.0               # a slower server counts as unavailable
-  redis_url: redis://127.0.0.1:6379/0   # rediss:// with TLS
-  redis_prefix: tondo
-  redis_password_file: ""
-  cassandra_contact_points: 127.0.0.1   # comma-separated
-  cassandra_port: 9042
-  cassandra_data_centre: datacenter1    # a quorum of its nodes must answer
-  cassandra_other_data_centres: ""      # also keep copies, and answer if the first one does not
-  cassandra_writes_fail_over: false     # whether they may also acknowledge writes in that case
+  redis_url: redis://127.0.0.1:6379/0 # rediss:// for TLS
+  redis_prefix: tondo           # of its keys
+  redis_password_file: ""       # its password
+  cassandra_contact_points: 127.0.0.1 # comma-separated
+  cassandra_port: 9042          # their port
+  cassandra_data_centre: datacenter1 # a quorum of its nodes must answer
+  cassandra_other_data_centres: "" # also keep copies, and answer if the first one does not
+  cassandra_writes_fail_over: false # whether they then acknowledge writes too
   cassandra_keyspace: tondo     # created if it does not exist
-  cassandra_replication: 3      # copies of each cell in a data centre, if Tondo creates the keyspace
-  cassandra_user: ""
-  cassandra_password_file: ""
-  cassandra_ca_file: ""         # certificate of the authority; turns on TLS
+  cassandra_replication: 3      # copies per data centre in a new keyspace
+  cassandra_user: ""            # empty: no authentication
+  cassandra_password_file: ""   # its password
+  cassandra_ca_file: ""         # the authority's certificate; turns on TLS
 
 training:
-  sent_code: "on"               # whether owners may send code to train, which can do what Tondo can
-  max_loss: 0.2                 # by which share a new version may be worse, whatever its gates allow
-  variables: ""                 # comma-separated secrets of the GenAI Gateway that jobs get as well
+  sent_code: "on"               # whether owners may send code, which can do all that Tondo can
+  max_loss: 0.2                 # share by which a new version may be worse, whatever its gates allow
+  variables: ""                 # comma-separated secrets of the gateway that trainings get too
   cache_bytes: 10000000000      # disk space for outputs of training steps; 0: keep none
-  cpu_hour_price: 0.0           # in any currency, for the cost of runs and searches; 0: not known
-  gpu_hour_price: 0.0
+  cpu_hour_price: 0.0           # in any currency, for the cost of runs; 0: unknown
+  gpu_hour_price: 0.0           # the same for GPUs
 
 models:
-  trusted_keys: ""              # comma-separated keys of installations whose versions are accepted
+  trusted_keys: ""              # comma-separated keys of installations whose exports are accepted
 
 bench:
-  feast_python: ""              # an interpreter with feast[duckdb], to compare with the join
-  litellm_python: ""            # an interpreter with litellm[proxy], to compare with the gateway
-  mlflow_python: ""             # an interpreter with mlflow, to compare with the model registry
-  mlserver_python: ""           # an interpreter with mlserver-xgboost, to compare with predictions
+  feast_python: ""              # an interpreter with feast[duckdb]
+  litellm_python: ""            # an interpreter with litellm[proxy]
+  mlflow_python: ""             # an interpreter with mlflow
+  mlserver_python: ""           # an interpreter with mlserver-xgboost

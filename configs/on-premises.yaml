@@ -1,5 +1,5 @@
 # Tondo on machines that you have, over SSH: `ray up configs/on-premises.yaml` in a clone of the
-# repository. docs/clusters.md says what the machines and the servers need.
+# repository. docs/production.md says what the machines and the servers need.
 cluster_name: tondo
 
 provider:
@@ -18,7 +18,7 @@ rsync_exclude: [.git, .venv, .tondo]
 rsync_filter: [.gitignore]
 
 setup_commands:
-  # The settings of Tondo, with the addresses of its servers (docs/settings.md).
+  # The settings of Tondo, with the addresses of its servers (docs/reference/settings.md).
   - |
     cat > ~/tondo.yaml <<'END'
     home: ~/tondo-home

@@ -1,4 +1,4 @@
-"""Window arithmetic: hops and floors (docs/semantics.md, section 2)."""
+"""Window arithmetic: hops and floors (docs/reference/semantics.md, section 2)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The reference implementation of features, in simple loops; tests compare every engine with it.
 
-It follows the rules in docs/semantics.md and shares little with the engines except the row form of
+It follows docs/reference/semantics.md and shares little with the engines except the row form of
 expressions. It is too slow for other uses, because it scans all events for every answer.
 """
 

@@ -31,7 +31,7 @@ tests:
           - exp_labels: {severity: page}
             exp_annotations:
               summary: 5% of the requests failed in the last hour
-              runbook: docs/runbooks.md#requests-fail
+              runbook: docs/troubleshooting.md#requests-fail
 
   - name: The online store is silent, so that constants are answered, and a stream stands still
     interval: 1m
@@ -47,14 +47,14 @@ tests:
           - exp_labels: {severity: page}
             exp_annotations:
               summary: More than 1% of the answers are constants, because models or features are not there
-              runbook: docs/runbooks.md#requests-fail
+              runbook: docs/troubleshooting.md#requests-fail
       - eval_time: 20m
         alertname: TondoStreamBehind
         exp_alerts:
           - exp_labels: {severity: ticket, stream: landings, partition: "0"}
             exp_annotations:
               summary: Stream landings/0 is 20m 0s behind
-              runbook: docs/runbooks.md#a-stream-is-behind
+              runbook: docs/troubleshooting.md#a-stream-is-behind
 
   - name: All replicas are gone
     interval: 1m
@@ -67,4 +67,4 @@ tests:
           - exp_labels: {severity: page}
             exp_annotations:
               summary: No replica reports its load
-              runbook: docs/runbooks.md#requests-fail
+              runbook: docs/troubleshooting.md#requests-fail

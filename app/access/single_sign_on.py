@@ -15,7 +15,7 @@ _LONGEST = 256
 
 
 class SignOnSettings(Protocol):
-    """The settings of the provider; ``docs/settings.md`` explains them."""
+    """The settings of the provider; ``docs/reference/settings.md`` explains them."""
 
     issuer: str
     client_id: str

@@ -82,7 +82,7 @@ def answer_file(
     with scratch_beside(out) as folder:
         path = folder / "rows.parquet"
         left = write_tables(path, _left(rows, known))
-        if here or not left:
+        if here or left <= _ROWS:  # a single worker would only take longer to start
             answers = BatchAnswers(request, address, log.folder, workers * at_once)
             for table in _left(rows, known):
                 for first in range(0, table.num_rows, _ROWS):
@@ -101,6 +101,9 @@ def answer_file(
 def _answer_on_ray(path: Path, left: int, at_once: int, arguments: tuple[Any, ...]) -> None:
     import ray
 
+    from tondo.features.on_ray.runner import quiet_ray_data
+
+    quiet_ray_data()
     # Each worker waits for many answers at a time, so more than one for each core only cost memory.
     cores = int(ray.cluster_resources().get("CPU", 1))
     workers = max(1, min(cores, at_once, -(-left // _ROWS)))

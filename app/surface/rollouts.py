@@ -47,7 +47,7 @@ def undo(name: Name, reason: Reason = "") -> None:
     """Return to the previous version, and move its alias or number back."""
     with usage():
         done = here().rollout(name, "undo", reason=reason)
-    say(f"{name} returns from version {done['from']} to version {done['to']}")
+    say(f"{name} goes back from version {done['from']} to version {done['to']}")
 
 
 @app.command()

@@ -19,7 +19,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests failed in the last hour"
-          runbook: docs/runbooks.md#requests-fail
+          runbook: docs/troubleshooting.md#requests-fail
 
       - alert: TondoSilent
         expr: absent(ray_tondo_busy_share)
@@ -27,7 +27,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: No replica reports its load
-          runbook: docs/runbooks.md#requests-fail
+          runbook: docs/troubleshooting.md#requests-fail
 
       - alert: TondoConstantAnswers
         expr: >
@@ -37,7 +37,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: More than 1% of the answers are constants, because models or features are not there
-          runbook: docs/runbooks.md#requests-fail
+          runbook: docs/troubleshooting.md#requests-fail
 
       - alert: TondoOverloaded
         expr: >
@@ -47,14 +47,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: More than 5% of the requests are refused under load
-          runbook: docs/runbooks.md#requests-fail
+          runbook: docs/troubleshooting.md#requests-fail
 
       - alert: TondoModelDoesNotLoad
         expr: increase(ray_tondo_model_cache_total{event="failures"}[15m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: A replica could not load a model
-          runbook: docs/runbooks.md#a-new-version-is-not-served
+          runbook: docs/troubleshooting.md#a-new-version-is-not-served
 
       - alert: TondoStreamBehind
         expr: max by (stream, partition) (ray_tondo_stream_behind_seconds) > 300
@@ -62,14 +62,14 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Stream {{ $labels.stream }}/{{ $labels.partition }} is {{ $value | humanizeDuration }} behind"
-          runbook: docs/runbooks.md#a-stream-is-behind
+          runbook: docs/troubleshooting.md#a-stream-is-behind
 
       - alert: TondoControlLoopFails
         expr: increase(ray_tondo_reconcile_actions_total{action="Failure"}[15m]) > 20
         labels: {severity: ticket}
         annotations:
           summary: Actions of the control loop fail again and again
-          runbook: docs/runbooks.md#the-control-plane-does-not-answer
+          runbook: docs/troubleshooting.md#the-control-plane-does-not-answer
 
       - alert: TondoLanguageModelsFail
         expr: >
@@ -79,4 +79,4 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "More than 10% of the requests to {{ $labels.model }} fail"
-          runbook: docs/gateway-operations.md
+          runbook: docs/gateway.md

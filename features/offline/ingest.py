@@ -30,7 +30,7 @@ from tondo.features.reading.table import TypedRows
 from tondo.features.sources import APPENDED, DEAD_LETTERS, Source, too_early
 
 FUTURE_TOLERANCE = DAY
-"""How far ahead of the clock ``available_at`` may be, in µs (docs/semantics.md, section 9)."""
+"""How far ahead of the clock ``available_at`` may be, in µs (point-in-time rules, section 9)."""
 Mask = npt.NDArray[np.bool_]
 Progress = Callable[[str, int, int], None]
 """Called with the name of a task, how much of it is done, and the total (0 if unknown)."""

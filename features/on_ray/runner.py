@@ -42,9 +42,7 @@ class RayRunner:
         if is_here:
             here = ray.get_runtime_context().get_node_id()
             self._options = {"label_selector": {"ray.io/node-id": here}}
-        # Users see the progress of Tondo; Ray Data's own goes to its log files.
-        ray.data.DataContext.get_current().enable_progress_bars = False
-        logging.getLogger("ray.data").setLevel(logging.ERROR)
+        quiet_ray_data()
 
     def __call__(
         self, stage: str, task: Callable[[Work], Result], work: Sequence[Work]
@@ -126,3 +124,9 @@ def join_on_ray(
         exchange=exchange,
         always_staged=True,
     )
+
+
+def quiet_ray_data() -> None:
+    """Leaves Ray Data's progress to its log files; users see that of Tondo."""
+    ray.data.DataContext.get_current().enable_progress_bars = False
+    logging.getLogger("ray.data").setLevel(logging.ERROR)

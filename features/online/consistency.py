@@ -1,4 +1,4 @@
-"""Compares served values with values that are recomputed offline (docs/semantics.md, section 14).
+"""Compares served values with recomputed ones (docs/reference/semantics.md, section 14).
 
 At a value's *position* both are computed from the same events, so every difference is a bug. At the
 request's time they may differ by events that had not arrived yet: that difference is freshness.

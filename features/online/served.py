@@ -30,7 +30,7 @@ class Served:
     """The answer for one row: values, states and substitutes in the order of the plan's outputs.
 
     A state is ``value``, ``empty``, ``absent``, ``expired`` or ``error``, a substitute ``none``,
-    ``stale``, ``default`` or ``snapshot`` (docs/semantics.md, section 7).
+    ``stale``, ``default`` or ``snapshot`` (docs/reference/semantics.md, section 7).
 
     ``positions`` and ``tiers`` (which cache or store answered, and the answer's age in µs) are by
     role. ``at`` is the time that the values are for, UTC µs: the query time, but later than the

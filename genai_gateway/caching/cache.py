@@ -3,7 +3,7 @@
 For a route that caches by wording, differences without meaning are ignored. Everything that could
 carry meaning must be the same, in the same order. Embeddings are no substitute: they find "did the
 buyer sue the seller" and "did the seller sue the buyer" more similar than most paraphrases
-(docs/gateway.md, Cache).
+(docs/gateway.md).
 """
 
 from __future__ import annotations

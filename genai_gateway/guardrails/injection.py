@@ -1,6 +1,6 @@
 """Scores texts for signs of prompt injection by rules, after removing common disguises.
 
-Rules only find what they were written for. docs/policies.md has their measured accuracy.
+Rules only find what they were written for. docs/guardrails.md has their measured accuracy.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds the topic of a text by its similarity to examples, with all-MiniLM-L6-v2.
 
 Embeddings separate topics like medicine and law well. They cannot separate a question from its
-opposite (docs/gateway.md, Cache), but that is not needed here.
+opposite (docs/gateway.md), but that is not needed here.
 """
 
 from __future__ import annotations

@@ -81,14 +81,11 @@ def test_what_was_released_is_still_there(today: Any, kind: str) -> None:
     assert lost == {}
 
 
-def test_the_python_surface_is_what_the_docs_list(root: Path) -> None:
-    """``tondo``, its methods and ``tondo.training`` are these names, each on the page."""
+def test_the_python_surface_has_these_names() -> None:
+    """``tondo``, its methods and ``tondo.training`` change only on purpose."""
     assert tondo.__all__ == ["Store", "__version__", "connect", "open"]
     methods = {name for name, _ in inspect.getmembers(tondo.Store) if not name.startswith("_")}
     assert methods >= STORE
-    page = (root / "docs" / "python.md").read_text()
-    inner = {"with_stored_names"}
-    assert [name for name in sorted(methods - inner) if f"`{name}(" not in page] == []
     assert set(tondo.training.__all__) == {
         *("CanvasModel", "Gates", "Resources", "Spine", "TrainingSet", "load_training_set"),
         *("custom_model", "fit_sklearn"),

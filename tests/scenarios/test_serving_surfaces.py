@@ -1,49 +1,48 @@
-"""The page about predictions, run as it stands."""
+"""The other formats and protocols of predictions, on a running platform."""
 
 from __future__ import annotations
 
-import re
-import subprocess
-import sys
-from pathlib import Path
+from collections.abc import Sequence
 
+import numpy as np
+import orjson
+import pyarrow as pa
 import pytest
+from tritonclient.grpc import InferenceServerClient, InferInput
 
-from tests.installation import Installation
-
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "serving.md"
-_BLOCK = re.compile(r"^```(sh|python)\n(.*?)^```$", flags=re.MULTILINE | re.DOTALL)
+from tests.installation import FAMILY, Installation
+from tests.traffic import Body
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1200)]
 
 
-def test_the_page_does_what_it_says(platform: Installation, served: int, tmp_path: Path) -> None:
-    """Every command exits 0, in one shell, against a platform with ports and a home of its own."""
-    script = ["set -euo pipefail"]
-    for number, (language, text) in enumerate(_BLOCK.findall(PAGE.read_text())):
-        if language == "python":
-            (tmp_path / f"{number}.py").write_text(_here(text, platform))
-            script.append(f"export URL KEY; '{sys.executable}' {number}.py; echo")
-        else:
-            script += [_here(text, platform), "echo"]
-    done = subprocess.run(
-        ["bash", "-c", "\n".join(script)],
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        timeout=300,
-        check=False,
-    )
-    assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
-    assert done.stdout.count('"version":') > 3
+def test_ndjson_and_arrow_answer_like_json(platform: Installation, bodies: Sequence[Body]) -> None:
+    """Through HAProxy."""
+    body, path = bodies[0], f"/v1/models/{FAMILY}/predict"
+    table = pa.Table.from_pylist([body["entities"] | body["request"]] * 3)
+    table = table.replace_schema_metadata({"at": body["at"]})
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, table.schema) as stream:
+        stream.write_table(table)
+    with platform.client() as client:
+        expected = client.post(path, json=body).json()["predictions"] * 3
+        kind = {"Content-Type": "application/x-ndjson"}
+        lines = client.post(path, content=(orjson.dumps(body) + b"\n") * 3, headers=kind).content
+        kind = {"Content-Type": "application/vnd.apache.arrow.stream"}
+        batches = client.post(path, content=sink.getvalue().to_pybytes(), headers=kind).content
+    scores = [orjson.loads(line)["prediction"] for line in lines.splitlines()]
+    assert scores == pytest.approx(expected, abs=1e-6)
+    scores = pa.ipc.open_stream(batches).read_all()["prediction"].to_pylist()
+    assert scores == pytest.approx(expected, abs=1e-6)
 
 
-def _here(text: str, platform: Installation) -> str:
-    places = {
-        "127.0.0.1:8000": f"127.0.0.1:{platform.port('TONDO_HTTP_PORT')}",
-        "127.0.0.1:9000": f"127.0.0.1:{platform.port('TONDO_SERVING_GRPC_PORT')}",
-        ".tondo/": f"{platform.home}/",
-    }
-    for written, real in places.items():
-        text = text.replace(written, real)
-    return text
+def test_grpc_scores_features_from_the_client(platform: Installation) -> None:
+    """With Triton's own client."""
+    key = {"authorization": f"Bearer {platform.key}"}
+    with InferenceServerClient(f"127.0.0.1:{platform.port('TONDO_SERVING_GRPC_PORT')}") as client:
+        (features,) = client.get_model_metadata(FAMILY, headers=key).inputs
+        rows = np.zeros((3, features.shape[1]), np.float32)
+        tensor = InferInput("features", list(rows.shape), "FP32").set_data_from_numpy(rows)
+        scores = client.infer(FAMILY, [tensor], headers=key).as_numpy("prediction")
+    assert scores.shape == (3,)
+    assert 0 < scores[0] < 1

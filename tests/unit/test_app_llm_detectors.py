@@ -8,7 +8,7 @@ import pytest
 
 from tondo.app.cli import run
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs/policies.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs/guardrails.md"
 
 
 def test_the_guide_says_what_is_measured(capsys: pytest.CaptureFixture[str]) -> None:

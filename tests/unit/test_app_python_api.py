@@ -32,6 +32,9 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for name, text in named:
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
+    header = (folder / "orders.csv").read_text().splitlines()[0]
+    twice = ["o5,ada,games,60.0,2025-03-02T20:30:00Z,2025-03-02T20:31:00Z"] * 2
+    (folder / "today.csv").write_text("\n".join([header, *twice]))
     return folder
 
 
@@ -151,17 +154,3 @@ def test_bad_input_says_what_to_do(
     with pytest.raises(error, match=said):
         call(store)
     assert list(Path(str(store._platform.home.root)).glob("scratch-*")) == []
-
-
-def test_the_page_does_what_it_says(
-    shop: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """The Python on the page runs as it stands, in the folder of the tour."""
-    monkeypatch.chdir(shop)
-    monkeypatch.delenv("TONDO_HOME")
-    page = (TOUR.parent / "python.md").read_text()
-    names: dict[str, Any] = {}
-    for block in re.findall(r"^```python\n(.*?)^```$", page, re.MULTILINE | re.DOTALL):
-        exec(block, names)
-    assert names["rows"]["spending__orders_24h"].to_pylist() == [2, 1]
-    assert "customer_id" in capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""Each failure in the runbooks has tests that cause it."""
+"""Each failure on the troubleshooting page has tests that cause it."""
 
 from __future__ import annotations
 
@@ -11,31 +11,29 @@ FAULTS = {
         "scenarios/test_app_recovery::test_a_killed_replica_fails_no_request",
         "scenarios/test_app_outages::test_a_killed_replica_is_told",
     ],
-    "the port for all requests does not answer": [
+    "the HTTP port does not answer": [
         "unit/test_app_outages::test_a_front_door_that_has_closed_is_an_outage"
     ],
-    "there are more requests than replicas can answer": [
+    "replicas are overloaded": [
         "unit/test_serving_admission::test_under_pressure_the_least_important_goes_first"
     ],
     "a model raises errors": [
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
         "unit/test_app_alerts::test_what_is_wrong_is_found_in_the_state",
     ],
-    "answers take longer than promised": [
-        "unit/test_app_alerts::test_what_is_wrong_is_found_in_the_state"
-    ],
-    "a new version fails, is late or worse": [
+    "answers are late": ["unit/test_app_alerts::test_what_is_wrong_is_found_in_the_state"],
+    "a new version does worse": [
         "scenarios/test_console::test_a_new_version_is_promoted_paused_and_taken_back",
         "unit/test_app_alerts::test_what_is_wrong_is_found_in_the_state",
     ],
-    "the files of a new version are damaged": [
+    "a new version's files are damaged": [
         "scenarios/test_app_versions::test_a_damaged_package_is_refused"
     ],
     "the online store does not answer": [
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
         "scenarios/test_app_caches::test_a_silent_store_is_told",
     ],
-    "one of several servers of the online store ends": [
+    "a Cassandra node ends": [
         "integration/test_features_online_cassandra_cluster::test_a_killed_node_is_not_noticed_and_loses_nothing"
     ],
     "a cache ends": [
@@ -53,18 +51,17 @@ FAULTS = {
     "an event cannot be computed": [
         "unit/test_features_stream_processor::test_an_event_that_cannot_be_computed_becomes_a_dead_letter"
     ],
-    "a source gets no new events": [
-        "unit/test_app_service_levels::test_overdue_events_raise_an_alert"
-    ],
-    "served features differ from recomputed ones": [
+    "rows break their rules": ["unit/test_features_expecting::test_broken_rules_raise_an_alert"],
+    "a source gets no events": ["unit/test_app_service_levels::test_overdue_events_raise_an_alert"],
+    "served features are wrong": [
         "unit/test_app_regular_checks::test_served_features_are_checked_every_day"
     ],
-    "data is no longer like the training data": ["scenarios/test_app_outages::test_drift_is_told"],
-    "a worker or its machine ends": [
+    "data drifts": ["scenarios/test_app_outages::test_drift_is_told"],
+    "a training worker ends": [
         "integration/test_training_on_ray::test_kills_change_nothing_but_the_time",
         "drills/test_machines::test_a_training_machine_and_the_head_may_die",
     ],
-    "the platform was down at the time of a schedule": [
+    "a schedule's time is missed": [
         "unit/test_app_schedules::test_missed_times_are_made_up_for_once_or_skipped"
     ],
     "the control plane ends": [
@@ -81,32 +78,32 @@ FAULTS = {
         "unit/test_gateway_records::test_no_record_is_lost_while_the_disk_is_full",
         "unit/test_app_audit::test_every_change_is_on_record_before_it_is_made",
     ],
-    "the [database of the state](servers.md) does not answer": [
+    "PostgreSQL does not answer": [
         "contracts/test_database_outage::test_changes_are_refused_until_the_database_is_back"
     ],
     "the object storage does not answer": [
         "unit/test_training_stored::test_another_node_gets_it_by_name_and_then_needs_no_storage",
         "unit/test_serving_spool::test_a_table_that_fails_holds_no_other_up",
     ],
-    "your company's catalog does not answer": [
+    "your Iceberg catalog does not answer": [
         "unit/test_app_published_tables::test_tables_are_published"
     ],
     "a certificate has expired": [
         "integration/test_gateway_upstream_manners::test_only_a_server_that_proves_its_name_is_asked"
     ],
     "an API key has expired": ["unit/test_app_keys::test_an_expired_key_is_gone"],
-    "a receiver of alerts does not answer": [
+    "an alert receiver does not answer": [
         "unit/test_app_alerts::test_an_alert_is_delivered_once_it_can_be"
     ],
-    "somebody alters or deletes the audit": [
+    "the audit log is altered": [
         "unit/test_app_audit::test_an_altered_audit_is_found",
         "unit/test_app_audit::test_a_record_that_is_gone_is_missed",
     ],
     "a backup is damaged": ["unit/test_app_backup::test_a_damaged_backup_changes_nothing"],
-    "a model server fails or is silent": [
+    "a language model fails": [
         "integration/test_gateway_upstream_failures::test_another_target_answers"
     ],
-    "a replica of the gateway ends": [
+    "a gateway replica ends": [
         "integration/test_gateway_on_ray::test_a_replica_killed_mid_stream_ends_the_stream_and_settles"
     ],
 }
@@ -115,10 +112,20 @@ FAULTS = {
 
 def test_each_failure_on_the_page_is_caused() -> None:
     """By tests that exist, which `make test-all` runs."""
-    page = (TESTS.parent / "docs" / "runbooks.md").read_text()
+    page = (TESTS.parent / "docs" / "troubleshooting.md").read_text()
     table = page.split("## What can fail")[1].split("\n## ")[0]
     rows = re.findall(r"^\| ([^|*-][^|]*) \|", table, re.MULTILINE)
     assert rows == ["failure", *FAULTS]
     for name in (name for names in FAULTS.values() for name in names):
         file, test = name.split("::")
         assert f"def {test}(" in (TESTS / f"{file}.py").read_text(), name
+
+
+def test_each_quoted_message_is_in_the_source() -> None:
+    """Its words, between the parts that vary."""
+    page = (TESTS.parent / "docs" / "troubleshooting.md").read_text().partition("## Error")[2]
+    messages = re.findall(r"^\| `([^`]+)` \|", page, re.MULTILINE)
+    rooms = ("app", "features", "genai_gateway", "serving", "training")
+    source = "".join(p.read_text() for room in rooms for p in (TESTS.parent / room).rglob("*.py"))
+    assert len(messages) > 15
+    assert [m for m in messages if any(part.strip() not in source for part in m.split("…"))] == []

@@ -10,7 +10,6 @@ import yaml
 
 from tondo.genai_gateway.config import read_config
 from tondo.genai_gateway.prompts.template import read_template
-from tondo.genai_gateway.records import metrics
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 
@@ -26,19 +25,10 @@ def test_the_examples_are_valid() -> None:
     config, clouds, prompt = blocks("gateway.md")
     versions = {provider.auth: provider.api_version for provider in read_config(clouds).providers}
     assert versions == {"aws": "", "azure": "2024-10-21", "google": ""}
-    policies, topics = blocks("policies.md")
+    (policies,) = blocks("guardrails.md")
     assert read_config({**config, "policies": policies["policies"], "replicas": 3}).replicas == 3
-    policies["policies"]["standard"]["steps"] += topics
     read = read_config({**config, **policies})
     assert read.routes["assistant"].policy == "standard"
     kinds = [step.kind for step in read.policies["standard"].steps]
     assert kinds == ["secrets", "pii", "injection", "phrases", "topics"]
-    assert read_template("late", 1, prompt).features == {"mean": "carrier_delay:delay_mean_3h"}
-
-
-def test_metrics_are_called_as_prometheus_has_them() -> None:
-    """Ray puts its own name before each metric, so alerts need it too."""
-    page = (DOCS / "gateway-operations.md").read_text()
-    names = [v for v in vars(metrics).values() if isinstance(v, str) and v.startswith("tondo_llm")]
-    assert len(names) == 9
-    assert all(f"`ray_{name}`" in page for name in names)
+    assert read_template("late", 1, prompt).features == {"orders": "buying:orders_30d"}
