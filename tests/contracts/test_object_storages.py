@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from itertools import cycle
 from pathlib import Path
 from uuid import uuid4
 
@@ -19,6 +20,7 @@ from tests.servers.faulty_storage import (
     HELD,
     LOST,
     REFUSED,
+    SLOW,
     FaultyStorage,
     faulty_storage,
 )
@@ -48,9 +50,9 @@ def server(
 
 @pytest.fixture
 def faulty(server: StorageServer, monkeypatch: pytest.MonkeyPatch) -> Iterator[FaultyStorage]:
-    """The same storage for this process and its children, on a bad day."""
+    """The same storage for this process and its children, with the faults that a test sets."""
     monkeypatch.setitem(lake_files._OPTIONS, "gs", "?retry_limit_seconds=3")
-    with faulty_storage(server) as storage:
+    with faulty_storage(server, faults=[""]) as storage:
         for name, value in storage.environment(server).items():
             monkeypatch.setenv(name, value)
         yield storage
@@ -108,6 +110,15 @@ def written(
     made.change(b"1")
     made.write()
     return made
+
+
+def test_requests_that_fail_at_first_are_repeated(written: Written, faulty: FaultyStorage) -> None:
+    """Only here, because Azure's client waits for a second before each repetition."""
+    faulty.first_attempts = cycle((BUSY, LOST, SLOW))
+    faulty.seen.clear()
+    written.change(b"2")
+    written.write()
+    written.has(b"2")
 
 
 @pytest.mark.parametrize("fault", [REFUSED, BUSY, LOST])

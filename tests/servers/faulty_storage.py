@@ -41,8 +41,8 @@ class FaultyStorage(ThreadingHTTPServer):
         self.writes = ""
         self.held = threading.Event()
         self.arrived: dict[str, list[tuple[str, str]]] = {}
-        self._faults = cycle(faults)
-        self._seen: set[tuple[str, str]] = set()
+        self.first_attempts = cycle(faults)
+        self.seen: set[tuple[str, str]] = set()
         self._choosing = threading.Lock()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
@@ -57,10 +57,10 @@ class FaultyStorage(ThreadingHTTPServer):
         with self._choosing:
             if self.writes and has_data:
                 return self.writes
-            if (method, path) in self._seen:
+            if (method, path) in self.seen:
                 return ""
-            self._seen.add((method, path))
-            return next(self._faults, "")
+            self.seen.add((method, path))
+            return next(self.first_attempts, "")
 
     def files(self) -> S3FileSystem:
         """The content of the storage, with these faults."""
