@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import subprocess
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from operator import sub
@@ -31,6 +32,8 @@ RAYS |= {f"otel_scope_{name}" for name in ("name", "schema_url", "version")}
 OURS = {"route", "status", "state", "outcome", "action", "event", "level", "reason", "le"}
 OURS |= {"stream", "partition", "tier"}
 NUMBERS = {"le", "level"}
+_EXPORT_SECONDS = 12
+"""A little more than the interval at which Ray collects metrics."""
 
 pytestmark = pytest.mark.timeout(1200)
 
@@ -113,7 +116,15 @@ def test_rays_panels_count_every_prediction(
             for name, labels in {"tondo_requests_total": {"route": "predict"}, **metrics}.items()
         ]
 
-    before = predictions()
+    def settled() -> list[float] | None:
+        """The counts, once those of earlier tests have arrived and those of dead replicas left."""
+        history.append((time.monotonic(), predictions()))
+        now, counts = history[-1]
+        changed = max((at for at, earlier in history if earlier != counts), default=history[0][0])
+        return counts if now - changed > _EXPORT_SECONDS else None
+
+    history: list[tuple[float, list[float]]] = []
+    before = wait_until(settled, 300, "the counts are at rest")
     with Traffic(platform, bodies) as traffic:
         traffic.goes_on(100)
 
@@ -121,7 +132,7 @@ def test_rays_panels_count_every_prediction(
         ours, all_of_them, good, bad = map(sub, predictions(), before)
         return 100 <= ours == all_of_them == good + bad
 
-    wait_until(are_equal, 30, "Serve's panels show all predictions")
+    wait_until(are_equal, 120, "Serve's panels show all predictions")
 
 
 @pytest.fixture
