@@ -50,8 +50,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 
     Clusters of Cassandra, those of Ray, and the platform that scenarios share are one group: a
     worker has them one after the other, while others run the rest. What starts a platform of its
-    own is another group, which comes last. ``-m 'not ray'`` leaves out all that may start Ray, and
-    tests that need a server are thorough.
+    own is another group, which comes last, beside the long test of the manual. ``-m 'not ray'``
+    leaves out all that may start Ray, and tests that need a server are thorough.
     """
     for item in items:
         if _needs_a_server(item):
@@ -71,7 +71,7 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
         print(f"\n{report.nodeid} failed ({report.when}, {report.duration:.0f} s)", flush=True)
 
 
-_GROUPS = {0: "clusters", 1: "clusters", 2: "clusters", 5: "platforms"}
+_GROUPS = {0: "clusters", 1: "clusters", 2: "clusters", 5: "platforms", 6: "manual"}
 
 
 def _turn(item: pytest.Item) -> int:
@@ -84,7 +84,7 @@ def _turn(item: pytest.Item) -> int:
     if "platform" in shared and _folder(item) == "scenarios":
         return 2
     if item.get_closest_marker("cluster"):
-        return 5
+        return 6 if item.path.name == "test_manual.py" else 5
     return 3 if _folder(item) == "integration" else 4
 
 
