@@ -114,7 +114,7 @@ def test_a_version_that_does_not_know_its_inputs_waits_for_a_decision(steady: Be
     steady.register()
     steady.plane.step()
     assert (steady.phase, steady.served) == ("Validating", {1})
-    assert "has not learned from inputs like these: amount (PSI 2.1" in steady.message
+    assert "inputs differ from its training data: amount (PSI 2.1" in steady.message
     order = {"name": "fraud", "order": "promote", "reason": "a new currency", "actor": "ann"}
     steady.plane.ask("rollout", order)
     steady.plane.step()

@@ -123,7 +123,7 @@ def test_tokens_of_other_records_are_refused(
     assert tondo("watch", "--since", "yesterday").code == 2
     refused = tondo("watch", "--since", foreign)
     assert (refused.code, refused.out) == (1, "")
-    assert "go on with the token now" in refused.err
+    assert "continue with the token now" in refused.err
 
 
 @pytest.mark.thorough

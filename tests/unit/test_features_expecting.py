@@ -102,7 +102,7 @@ def test_wrong_rules_are_refused(rules: Mapping[str, Any], said: str) -> None:
     """When they are defined."""
     with pytest.raises(DefinitionError, match=said):
         source(expect=rules)
-    with pytest.raises(DefinitionError, match="no range"):
+    with pytest.raises(DefinitionError, match="not a range"):
         Expect(daily=(9, 3))
 
 
