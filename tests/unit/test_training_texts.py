@@ -107,7 +107,7 @@ def test_a_model_that_cannot_start_says_what_to_write(tmp_path: Path) -> None:
     with pytest.raises(BadInput, match=r"has no tokenizer\.json"):
         make_dataset(empty, frame)
     columns, parameters = {"far": ref("leg:distance")}, {"pretrained": MINILM}
-    with pytest.raises(DefinitionError, match="'far' is no text"):
+    with pytest.raises(DefinitionError, match="'far' is not a text"):
         make_dataset(
             flights_model(ROWS, framework="text", parameters=parameters, columns=columns), frame
         )
