@@ -164,7 +164,7 @@ def test_an_answer_follows_a_json_schema(gateway: str, ask: Ask, schema: str) ->
 
 @pytest.mark.parametrize("schema", SCHEMAS)
 def test_an_image_is_never_dropped(gateway: str, ask: Ask, schema: str) -> None:
-    """This model cannot see, and the client is told so."""
+    """A model without vision refuses an image, and the client gets that error."""
     with pytest.raises((openai.APIStatusError, anthropic.APIStatusError), match="image"):
         ask(gateway, schema, "What is this?", "image")
 

@@ -27,8 +27,8 @@ def _commands(page: Path) -> list[str]:
     """The ``tondo`` commands of a page's blocks, without what a shell does with their output."""
     text = "\n".join(block for kind, block in _BLOCK.findall(page.read_text()) if kind in SHELLS)
     lines = re.sub(r"\$\(.*?\)", "X", re.sub(r"\\\n\s*", " ", text)).splitlines()
-    found = (re.search(r"(?:^|\s)(tondo \S.*)", line) for line in lines if "docker " not in line)
-    return [_ENDS.sub("", each[1]) for each in found if each]
+    matches = (re.search(r"(?:^|\s)(tondo \S.*)", line) for line in lines if "docker " not in line)
+    return [_ENDS.sub("", each[1]) for each in matches if each]
 
 
 def _parse(command: Any, arguments: list[str]) -> None:
