@@ -71,7 +71,7 @@ def answers(what: str) -> Iterator[None]:
 def _hint(error: Exception) -> str:
     message = str(error)
     if isinstance(error, (redis.exceptions.MovedError, redis.exceptions.ClusterCrossSlotError)):
-        return "Use a standalone Redis: a read is one transaction over several keys."
+        return "Use a standalone Redis, not a cluster: a read is one transaction over several keys."
     if isinstance(error, redis.AuthenticationError) or message.startswith(("NOAUTH", "NOPERM")):
         return "Set the user and password that Redis expects."
     if message.startswith("OOM") or isinstance(error, redis.OutOfMemoryError):
