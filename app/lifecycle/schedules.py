@@ -62,9 +62,7 @@ class Schedules:
         try:
             return self._look(schedule, quotas)
         except TondoError as error:
-            condition = Condition("Training", False, "Refused", error.what, hint=error.hint)
-            condition = condition.since(schedule.status, self.platform.clock.now())
-            status = replace(schedule.status, phase="Refused", conditions=(condition,))
+            status = refused(schedule.status, "Training", error, self.platform.clock.now())
             self.catalog.set_status("Schedule", schedule.resource.name, status)
             return False
 
@@ -165,6 +163,14 @@ def due_time(schedule: Stored, spec: ScheduleSpec, now: int) -> int | None:
     if time and schedule.status.observed_generation == schedule.generation:
         return read_moment(time)
     return next(times_after(spec.cron, spec.timezone, now), None)
+
+
+def refused(before: Status, activity: str, error: TondoError, now: int) -> Status:
+    """A schedule's status after an error. What is running and how the last run ended stay known."""
+    old = before.condition(activity)
+    new = Condition(activity, bool(old and old.status), "Refused", error.what, hint=error.hint)
+    others = [condition for condition in before.conditions if condition is not old]
+    return replace(before, phase="Refused", conditions=(new.since(before, now), *others))
 
 
 def _status(

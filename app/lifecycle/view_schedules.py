@@ -11,7 +11,8 @@ from tondo.app.control.resources import Condition, Status, Stored
 from tondo.app.control.runs import FAILED, SUCCEEDED
 from tondo.app.control.schedules import Begin, Wait, decide_by_time
 from tondo.app.control.specs import ScheduleSpec
-from tondo.app.lifecycle.schedules import due_time
+from tondo.app.errors import TondoError
+from tondo.app.lifecycle.schedules import due_time, refused
 from tondo.app.times import written
 from tondo.features.clock import Clock
 
@@ -40,7 +41,15 @@ class ViewSchedules:
         """Starts the jobs that are due, the oldest first; returns whether there was one."""
         schedules = [s for s in self.catalog.list("Schedule") if s.resource.spec.get("view")]
         schedules.sort(key=lambda schedule: schedule.status.detail.get("next") or "")
-        return sum(map(self._look, schedules)) > 0
+        return sum(map(self._try, schedules)) > 0
+
+    def _try(self, schedule: Stored) -> bool:
+        try:
+            return self._look(schedule)
+        except TondoError as error:
+            status = refused(schedule.status, _BUSY, error, self.clock.now())
+            self.catalog.set_status("Schedule", schedule.resource.name, status)
+            return False
 
     def _look(self, schedule: Stored) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.clock.now()
@@ -62,7 +71,8 @@ class ViewSchedules:
 
     def _progress(self, schedule: Stored, view: str) -> tuple[bool, Condition | None]:
         """Whether the schedule's job is running, and how the last one ended."""
-        was_busy = schedule.status.phase == _BUSY
+        busy = schedule.status.condition(_BUSY)
+        was_busy = busy is not None and busy.status
         failure = self.jobs.failure(view) if was_busy else None
         if failure is None:
             return was_busy, schedule.status.condition("LastRunSucceeded")

@@ -59,12 +59,16 @@ def submit(
 
     priority = ["nice", "-n", str(niceness)] if niceness else []
     command = shlex.join([*priority, sys.executable, "-m", module, *arguments])
-    submitted: str = client(cluster).submit_job(
-        entrypoint=command,
-        submission_id=name,
-        metadata=dict(metadata) | ({_CHORE: "yes"} if niceness else {}),
-        runtime_env={"env_vars": cluster.job_environment},
-    )
+    try:
+        submitted: str = client(cluster).submit_job(
+            entrypoint=command,
+            submission_id=name,
+            metadata=dict(metadata) | ({_CHORE: "yes"} if niceness else {}),
+            runtime_env={"env_vars": cluster.job_environment},
+        )
+    except (OSError, RuntimeError) as error:
+        what = f"Ray did not accept the job {name}: {error}"
+        raise Unavailable(what, "Run: tondo status") from error
     return submitted
 
 

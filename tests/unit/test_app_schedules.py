@@ -221,9 +221,11 @@ class Jobs:
 
     def __init__(self) -> None:
         self.started, self.ends = list[str](), dict[str, str | None]()
+        self.unreachable = set[str]()
 
     def start(self, view: str) -> bool:
         """Starts one, unless another has not ended."""
+        self._reach(view)
         if None in self.ends.values():
             return False
         self.started.append(view)
@@ -232,7 +234,12 @@ class Jobs:
 
     def failure(self, view: str) -> str | None:
         """What the test has set."""
+        self._reach(view)
         return self.ends[view]
+
+    def _reach(self, view: str) -> None:
+        if view in self.unreachable:
+            raise Unavailable("the dashboard does not answer", "Run: tondo status")
 
 
 def test_views_are_materialized_in_turn_and_failures_are_shown(world: World) -> None:
@@ -250,3 +257,24 @@ def test_views_are_materialized_in_turn_and_failures_are_shown(world: World) -> 
     jobs.ends["b"] = ""
     assert (look(), jobs.started) == (True, ["a", "b", "a"])
     assert world.catalog.get("Schedule", "t").status.detail["lastResult"] == "Succeeded"
+
+
+def test_a_view_whose_job_is_refused_says_so_and_stops_no_other(world: World) -> None:
+    """Its time is not lost, and neither is the result of a job that ends during the outage."""
+    jobs = Jobs()
+    look = ViewSchedules(world.catalog, world.clock, jobs)
+    world.schedule(family="", view="a", cron="0 * * * *")
+    world.catalog.write([Put(make("Schedule", "t", {"view": "b", "cron": "0 * * * *"}), 0)])
+    look()
+    world.clock.advance(HOUR)
+    jobs.unreachable = {"a"}
+    assert (look(), jobs.started) == (True, ["b"])
+    assert world.catalog.get("Schedule", "s").status.phase == "Refused"
+    assert "the dashboard does not answer" in world.why()
+    jobs.unreachable, jobs.ends["b"] = {"b"}, "the table is gone"
+    assert (look(), jobs.started) == (True, ["b", "a"])
+    assert world.catalog.get("Schedule", "t").status.phase == "Refused"
+    jobs.unreachable = set()
+    look()
+    status = world.catalog.get("Schedule", "t").status
+    assert (status.phase, status.detail["lastResult"]) == ("Waiting", "Failed")
