@@ -135,7 +135,11 @@ def listen_on_own_address() -> None:
 
 
 def serve_applications() -> Mapping[str, Any]:
-    """Serve's applications by name. ``serve.status`` says nothing of their routes and replicas."""
+    """Serve's applications by name.
+
+    ``serve.status`` says nothing of their routes and replicas. It is also too slow for a loop: it
+    pickles the router's class for every deployment.
+    """
     from ray.serve.context import _get_global_client
 
     client = _get_global_client(raise_if_no_controller_running=False)

@@ -14,7 +14,7 @@ from ray import serve
 from ray.exceptions import RayError, RayTaskError
 from ray.serve import metrics as serve_metrics
 from ray.serve.config import AutoscalingConfig, AutoscalingPolicy
-from ray.serve.schema import ApplicationStatus, DeploymentStatus
+from ray.serve.schema import ApplicationStatus
 from ray.util import metrics as ray_metrics
 
 from tondo.features.ray_internals import (
@@ -240,9 +240,9 @@ def unhealthy() -> str:
     """Which of the platform's applications have lost a replica; "" if none have."""
     lacking = [
         name
-        for name, application in serve.status().applications.items()
+        for name, application in serve_applications().items()
         if is_ours(name)
-        and any(d.status is DeploymentStatus.UNHEALTHY for d in application.deployments.values())
+        and any(each["status"] == "UNHEALTHY" for each in application["deployments"].values())
     ]
     return f"a replica of {', '.join(lacking)} has ended or does not answer" if lacking else ""
 
@@ -262,9 +262,6 @@ def are_spread(places: Iterable[int]) -> bool:
 
 def own_replicas() -> dict[str, Own]:
     """The state of the dedicated replicas, by model."""
-    if not any(name.startswith(OWN) for name in serve.status().applications):
-        return {}
-    # Only this call returns the routes. It is slow, and therefore made only if necessary.
     applications = serve_applications().items()
     return {n.removeprefix(OWN): _own(app) for n, app in applications if n.startswith(OWN)}
 
@@ -371,12 +368,7 @@ def _responses(place: Whose, method: str, *args: object) -> Any:
 
 def _with_dedicated() -> list[str]:
     """The models with dedicated replicas that are running."""
-    return [
-        name.removeprefix(OWN)
-        for name, application in serve.status().applications.items()
-        if name.startswith(OWN)
-        and any(each.replica_states.get("RUNNING") for each in application.deployments.values())
-    ]
+    return [model for model, own in own_replicas().items() if own.running]
 
 
 class RayEvents:
