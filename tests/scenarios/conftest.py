@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import ExitStack
 from datetime import datetime
 from itertools import islice
 from pathlib import Path
@@ -41,6 +42,17 @@ for view in {VIEWS}:
     store.materialize(view, "{WINTER.isoformat()}")
 """
 """From definitions to a model in production, in one process: each takes seconds to start."""
+_RUNNING = ExitStack()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(nextitem: pytest.Item | None) -> Generator[None]:
+    """Stops the platform after the last of its tests, which run in a row; even idle it is busy."""
+    try:
+        return (yield)
+    finally:
+        if "platform" not in getattr(nextitem, "fixturenames", ()):
+            _RUNNING.close()
 
 
 @pytest.fixture(scope="session")
@@ -86,7 +98,8 @@ def platform(
         "TONDO_TRACES_URL": collector.url,
         "TONDO_TRACES_RATE": "0",
     }
-    with installed(folder, **settings) as made:
+    with _RUNNING:
+        made = _RUNNING.enter_context(installed(folder, **settings))
         made.tondo("up")
         flights = str(ROOT / "examples" / "flights")
         done = made.run(made.python, "-c", LOOP, flights, str(autumn))
