@@ -67,15 +67,20 @@ def test_two_teams_begin_with_the_same_template(platform: Installation, tmp_path
 def test_a_team_elsewhere_does_all_its_work(
     platform: Installation, bodies: Sequence[Body], tmp_path: Path
 ) -> None:
-    """From its own tables to a served model, while another team overloads the platform."""
+    """From its own tables to a served model, which it replaces while others overload the platform.
+
+    The trainings come before the overload: they share nothing with the replicas but the cores.
+    """
     team = team_of(platform, tmp_path, "away")
+    deploy_and_train(team)
     rows = [{name: body[name] for name in ("entities", "request")} for body in bodies] * 25
     too_much = {"rows": rows, "at": bodies[0]["at"]}
     with Traffic(platform, [too_much], connections=8, pause_s=0) as others:
-        deploy_and_train(team)
+        assert "orders.csv" in team.tondo("features", "preview", "data/orders.csv")
+        team.tondo("models", "promote", "away.returns:2", "--force", "--reason", "a test")
+        team.tondo("wait", "Deployment/returns", "--for", "Steady")
+        assert 0 < team.data("predict", "returns", "--json", ASKED)["predictions"][0] < 1
     assert 503 in {answer.status for answer in others.answers}
-    team.tondo("models", "promote", "away.returns:2", "--force", "--reason", "a test")
-    team.tondo("wait", "Deployment/returns", "--for", "Steady")
     team.tondo("rollout", "undo", "returns", "--reason", "a test")
     assert team.data("models", "show", "away.returns")["version"] == 1
     done = team.run(team.python, "-c", NOTEBOOK)
@@ -85,10 +90,8 @@ def test_a_team_elsewhere_does_all_its_work(
 def deploy_and_train(team: Installation) -> None:
     """By command line, with the names of its project."""
     (team.folder / "monitor.yaml").write_text(MONITOR)
-    assert "orders.csv" in team.tondo("features", "preview", "data/orders.csv")
     (served,) = team.data("deploy")["deployments"]
     assert served["version"] == "away.returns:1"
-    assert 0 < team.data("predict", "returns", "--json", ASKED)["predictions"][0] < 1
     run = team.data("train", "away.returns", "--set", "rounds=5")
     assert (run["phase"], run["version"]) == ("Succeeded", 2)
     assert team.data("runs", "show", run["run"])["parameters"]["rounds"] == 5
