@@ -2,10 +2,10 @@
 
 ``json`` reads events in JSON from the log into the online store and the checkpoint, block by block
 like the worker. ``topic`` does the same while another thread copies the events into the log, from
-messages that a consumer of Kafka has already fetched. ``arrow`` does it without log and parsing,
-for events that are columns already. ``freshness`` is the time from an event's due time to the flush
-that makes it readable, at half the target rate. The log is Kafka if the settings select it
-(TONDO_STREAM_LOG=kafka), else the embedded one. All other data is in a temporary folder.
+messages in JSON or Avro that a consumer of Kafka has already fetched. ``arrow`` does it without log
+and parsing, for events that are columns already. ``freshness`` is the time from an event's due time
+to the flush that makes it readable, at half the target rate. The log is Kafka if the settings
+select it (TONDO_STREAM_LOG=kafka), else the embedded one. All other data is in a temporary folder.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from __future__ import annotations
 import tempfile
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,6 +26,7 @@ import pyarrow as pa
 
 from tondo.app.bench.report import Json, Measured, checked_size, measured, report
 from tondo.app.bench.synthetic_payments import SEED, SOURCE, TOPIC, VIEW, Payments, Rows
+from tondo.app.bench.synthetic_topic import Encode, Messages, PaymentsRegistry, encoders
 from tondo.app.platform.compose import Platform, kafka_log
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.shares import shares
@@ -42,8 +43,9 @@ from tondo.features.stream.landing import BLOCK
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.pace import SETTLING, Pace
 from tondo.features.stream.processor import StreamProcessor
-from tondo.features.stream.topics.conversion import Conversion, Message
-from tondo.features.stream.topics.feed import Reader, TopicFeed
+from tondo.features.stream.topics.conversion import Conversion
+from tondo.features.stream.topics.decoding import decoder
+from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import History
 from tondo.features.view_test import events_table
 
@@ -63,12 +65,15 @@ def run(platform: Platform, size: int | None = None) -> Json:
         log_kind, log = opened.enter_context(_log(platform, root))
         worker = Worker(root / "json", log, payments, pause_s)
         from_json = worker.catch_up(payments.rows(events))
-        from_topic = worker.follow(payments.rows(events))
+        topics = {
+            name: worker.follow(payments.rows(events), encode).seconds
+            for name, encode in encoders().items()
+        }
         delays_ms = worker.freshness(payments, min(events, 5 * RATE))
         cells, state = worker.sizes()
         worker.close()
         from_arrow = _arrow(root / "arrow", payments, events, pause_s)
-        bare = _bare(payments.rows(events))
+        bare, avro_s = _bare(payments.rows(events)), topics.get("avro")
     return report(
         "stream",
         seed=SEED,
@@ -81,7 +86,7 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "aggregations": len(VIEW.features),
             "events_per_s_json": round(events / from_json.seconds),
             "events_per_cpu_s_json": round(events / from_json.cpu_s),
-            "events_per_s_topic": round(events / from_topic.seconds),
+            "events_per_s_topic": round(events / topics["json"]),
             "events_per_s_arrow": round(events / from_arrow.seconds),
             "events_per_cpu_s_arrow": round(events / from_arrow.cpu_s),
             "freshness_p50_ms": round(float(np.percentile(delays_ms, 50)), 1),
@@ -91,7 +96,8 @@ def run(platform: Platform, size: int | None = None) -> Json:
             "online_bytes_per_key": cells,
         },
         ratios={
-            "topic_rate_vs_own_log": from_json.seconds / from_topic.seconds,
+            "topic_rate_vs_own_log": from_json.seconds / topics["json"],
+            "avro_topic_rate_vs_own_log": avro_s and from_json.seconds / avro_s,
             "json_time_vs_bare_loop": from_json.seconds / bare.seconds,
             "arrow_time_vs_bare_loop": from_arrow.seconds / bare.seconds,
         },
@@ -105,34 +111,6 @@ class Joined:
 
     lake: MemoryLake
     log: EventLog
-
-
-class Messages(Reader):
-    """Implements the reader of a topic for messages in memory, from after the topic's history."""
-
-    def __init__(self, rows: Rows) -> None:
-        names = ("card", "amount", "at")
-        self.rest = [orjson.dumps({name: row[name] for name in names}) for row in reversed(rows)]
-        self._offset = 0
-
-    def describe(self) -> tuple[str, int]:
-        return "payments", 1
-
-    def go_to(self, positions: Mapping[int, int]) -> None:
-        """There is only one place to read."""
-
-    def read(self, limit: int, seconds: float) -> Sequence[Message]:
-        first, self._offset = self._offset, self._offset + min(limit, len(self.rest))
-        return [Message(0, n, 0, False, b"", self.rest.pop()) for n in range(first, self._offset)]
-
-    def is_at_end(self) -> bool:
-        return True
-
-    def show(self, positions: Mapping[int, int]) -> None:
-        """Does nothing: the benchmark reads no metrics."""
-
-    def close(self) -> None:
-        """There is no connection."""
 
 
 class Worker:
@@ -164,10 +142,11 @@ class Worker:
             self._log.append(0, rows[start : start + BLOCK])
         return measured(self._read_all)[1]
 
-    def follow(self, rows: Rows) -> Measured:
+    def follow(self, rows: Rows, encode: Encode) -> Measured:
         """The time until the messages of a topic are online, which a thread copies meanwhile."""
-        messages = Messages(rows)
-        conversion, end = Conversion(TOPIC, orjson.loads), self._log.end(0) + len(rows)
+        messages = Messages(rows, encode)
+        conversion = Conversion(TOPIC, decoder(PaymentsRegistry()))
+        end = self._log.end(0) + len(rows)
         feed = TopicFeed(
             self._log, 0, messages, conversion, History(TOPIC, 0, MemoryLake(), SystemClock())
         )

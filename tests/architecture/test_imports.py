@@ -104,6 +104,7 @@ ONLY_HERE_MAY = {
     "app/bench/arms/nothing_mlserver": {"mlserver"},
     "app/bench/arms/own_server": {"fastapi", "joblib", "pandas"},
     "app/bench/pipelines": {"joblib", "sklearn"},
+    "app/bench/synthetic_topic": {"fastavro"},
     "app/api/tracking/server": {"a2wsgi", "mlflow"},
     "app/surface/given_model": {"mlflow"},
     "app/bench/arms/feast_join": {"feast", "pandas"},
