@@ -69,7 +69,7 @@ def test_the_demo_holds(environment: dict[str, str], tmp_path: Path) -> None:
     assert {"Shadow", "Canary", "Promoting"} <= set(retrained["phases"])
 
 
-@pytest.mark.thorough
+@pytest.mark.release
 @pytest.mark.cluster
 @pytest.mark.timeout(1200)
 def test_the_demo_holds_on_all_servers() -> None:
