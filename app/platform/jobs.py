@@ -27,7 +27,7 @@ def client(cluster: Cluster) -> Any:
 
     try:
         return JobSubmissionClient(cluster.dashboard)
-    except (ConnectionError, RuntimeError) as error:
+    except (OSError, RuntimeError) as error:
         raise Unavailable(
             f"the dashboard at {cluster.dashboard} does not answer: {error}", "Run: tondo status"
         ) from error
