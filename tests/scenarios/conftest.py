@@ -99,13 +99,13 @@ def platform(
         "TONDO_TRACES_RATE": "0",
     }
     with _RUNNING:
-        made = _RUNNING.enter_context(installed(folder, **settings))
-        made.tondo("up")
+        installation = _RUNNING.enter_context(installed(folder, **settings))
+        installation.tondo("up")
         flights = str(ROOT / "examples" / "flights")
-        done = made.run(made.python, "-c", LOOP, flights, str(autumn))
+        done = installation.run(installation.python, "-c", LOOP, flights, str(autumn))
         assert done.returncode == 0, done.stderr
-        made.tondo("wait", DEPLOYMENT, "--for", "Steady", "--timeout", "120")
-        yield made
+        installation.tondo("wait", DEPLOYMENT, "--for", "Steady", "--timeout", "120")
+        yield installation
 
 
 @pytest.fixture(scope="session")
