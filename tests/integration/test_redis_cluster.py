@@ -117,7 +117,8 @@ def test_a_replica_takes_over(tmp_path: Path) -> None:
         copy = own.copy(first, tmp_path / "copy")
         with closing(RedisLog(own.url, "log", 1, SystemClock(), replicas=1)) as safe:
             safe.append(0, numbered(1, 2, 3))
-        with closing(RedisLog(own.url, "log", 1, SystemClock())) as log:
+        # An election that fails is repeated after some seconds.
+        with closing(RedisLog(own.url, "log", 1, SystemClock(), timeout_s=240)) as log:
             assert log.end(0) == 3
             first.process.kill()
             log.append(0, numbered(4))

@@ -152,6 +152,8 @@ class RedisCluster:
             new.execute_command("CLUSTER REPLICATE", name)
             copy.process.wait(lambda: new.info()["master_link_status"] == "up", _START_SECONDS)
             copy.process.wait(lambda: _epochs(new) == _epochs(old), _START_SECONDS)
+        # The voters hear of the copy only from the server that is about to die.
+        copy.process.wait(lambda: all(map(_knows_a_copy, self.nodes)), _START_SECONDS)
         return copy
 
     def move(self, key: str, target: RedisServer) -> None:
@@ -175,6 +177,11 @@ class RedisCluster:
         with redis.Redis(port=node.port) as client:
             told = client.execute_command("CLUSTER INFO")
             return told["cluster_state"] == "ok" and len(client.cluster("nodes")) == len(self.nodes)
+
+
+def _knows_a_copy(node: RedisServer) -> bool:
+    with redis.Redis(port=node.port) as client:
+        return any("slave" in other["flags"] for other in client.cluster("nodes").values())
 
 
 def _epochs(client: redis.Redis) -> dict[str, str]:
