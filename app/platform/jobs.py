@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 
-from tondo.app.errors import AppError, Conflict, Unavailable
+from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
 from tondo.app.platform.cluster import Cluster, quiet_ray
 
 _POLL_SECONDS = 0.5
@@ -31,6 +31,19 @@ def client(cluster: Cluster) -> Any:
         raise Unavailable(
             f"the dashboard at {cluster.dashboard} does not answer: {error}", "Run: tondo status"
         ) from error
+
+
+@contextmanager
+def _asking(cluster: Cluster, about: str) -> Iterator[Any]:
+    """Ray's job client. Raises NotFound for an unknown job, Unavailable for any other failure."""
+    jobs = client(cluster)
+    try:
+        yield jobs
+    except (OSError, RuntimeError) as error:
+        if "status code 404" in str(error):  # Ray's errors have the status only in their text
+            raise NotFound(f"Ray does not know {about}", "Run: tondo status") from error
+        what = f"the dashboard at {cluster.dashboard} failed on {about}: {error}"
+        raise Unavailable(what, "Run: tondo status") from error
 
 
 def ask(cluster: Cluster, method: str, path: str, body: bytes = b"") -> tuple[int, bytes, str]:
@@ -59,16 +72,13 @@ def submit(
 
     priority = ["nice", "-n", str(niceness)] if niceness else []
     command = shlex.join([*priority, sys.executable, "-m", module, *arguments])
-    try:
-        submitted: str = client(cluster).submit_job(
+    with _asking(cluster, f"the job {name}") as jobs:
+        submitted: str = jobs.submit_job(
             entrypoint=command,
             submission_id=name,
             metadata=dict(metadata) | ({_CHORE: "yes"} if niceness else {}),
             runtime_env={"env_vars": cluster.job_environment},
         )
-    except (OSError, RuntimeError) as error:
-        what = f"Ray did not accept the job {name}: {error}"
-        raise Unavailable(what, "Run: tondo status") from error
     return submitted
 
 
@@ -77,62 +87,62 @@ def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
 
     Raises AppError with the end of its log if it failed.
     """
-    jobs = client(cluster)
-    while (state := str(jobs.get_job_status(job).value)) not in _ENDED:
-        tick()
-        time.sleep(_POLL_SECONDS)
-    if state != "SUCCEEDED":
-        raise _failed(job, state, jobs.get_job_logs(job))
+    with _asking(cluster, f"the job {job}") as jobs:
+        while (state := jobs.get_job_status(job).value) not in _ENDED:
+            tick()
+            time.sleep(_POLL_SECONDS)
+        if state != "SUCCEEDED":
+            raise _failed(job, state, jobs.get_job_logs(job))
 
 
 def failure(cluster: Cluster, job: str) -> str | None:
     """Why a job failed; "" if it succeeded, None if it has not ended."""
-    jobs = client(cluster)
-    try:
-        state = str(jobs.get_job_status(job).value)
-    except RuntimeError:  # there is no such job
-        return "the platform stopped before the job ended"
-    if state not in _ENDED:
-        return None
-    return "" if state == "SUCCEEDED" else _failed(job, state, jobs.get_job_logs(job)).what
+    with suppress(NotFound), _asking(cluster, f"the job {job}") as jobs:
+        if (state := jobs.get_job_status(job).value) not in _ENDED:
+            return None
+        return "" if state == "SUCCEEDED" else _failed(job, state, jobs.get_job_logs(job)).what
+    return "the platform stopped before the job ended"
 
 
 def stop(cluster: Cluster, job: str) -> None:
     """Stops a job and waits for its end; does nothing if it has ended or never began."""
-    jobs = client(cluster)
-    with suppress(RuntimeError):  # there is no such job
+    with suppress(NotFound), _asking(cluster, f"the job {job}") as jobs:
         jobs.stop_job(job)
-        while str(jobs.get_job_status(job).value) not in _ENDED:
+        while jobs.get_job_status(job).value not in _ENDED:
             time.sleep(_POLL_SECONDS)
 
 
 def forget(cluster: Cluster, job: str) -> None:
     """Removes the record of a job that has ended, so that its id can be used again."""
-    jobs = client(cluster)
-    with suppress(RuntimeError):  # there is no such job
-        if str(jobs.get_job_status(job).value) not in _ENDED:
+    with suppress(NotFound), _asking(cluster, f"the job {job}") as jobs:
+        if jobs.get_job_status(job).value not in _ENDED:
             raise Conflict(f"the job {job} is still running", "Wait until it ends.")
         jobs.delete_job(job)
 
 
 def running_jobs(cluster: Cluster) -> tuple[str, ...]:
     """The ids of the submitted jobs that are running."""
-    jobs = [job for job in client(cluster).list_jobs() if str(job.status.value) == "RUNNING"]
+    jobs = [job for job in _listed(cluster) if job.status.value == "RUNNING"]
     return tuple(str(job.submission_id) for job in jobs if job.submission_id)
 
 
 def open_jobs(cluster: Cluster) -> Mapping[str, str]:
     """The submitted jobs that have not ended: their ids with their projects, if they name one."""
-    jobs = [job for job in client(cluster).list_jobs() if str(job.status.value) not in _ENDED]
+    jobs = [job for job in _listed(cluster) if job.status.value not in _ENDED]
     return {str(job.submission_id): (job.metadata or {}).get(PROJECT, "") for job in jobs}
 
 
 def stop_chores(cluster: Cluster) -> None:
     """Stops the running chores; a later run does the rest of their work."""
-    jobs = client(cluster)
-    for job in jobs.list_jobs():
-        if str(job.status.value) == "RUNNING" and _CHORE in (job.metadata or {}):
-            jobs.stop_job(job.submission_id)
+    with _asking(cluster, "its chores") as jobs:
+        for job in jobs.list_jobs():
+            if job.status.value == "RUNNING" and _CHORE in (job.metadata or {}):
+                jobs.stop_job(job.submission_id)
+
+
+def _listed(cluster: Cluster) -> list[Any]:
+    with _asking(cluster, "its jobs") as jobs:
+        return list(jobs.list_jobs())
 
 
 def _failed(job: str, state: str, log: str) -> AppError:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -10,7 +12,7 @@ import pytest
 from tests.loopback import answering
 from tondo.app.errors import Unavailable
 from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.jobs import open_jobs, stop_chores, submit
+from tondo.app.platform.jobs import failure, follow, forget, open_jobs, stop, stop_chores, submit
 
 
 def test_who_leaves_a_cluster_leaves_no_chore() -> None:
@@ -40,14 +42,43 @@ def test_who_leaves_a_cluster_leaves_no_chore() -> None:
     assert list(jobs) == ["train-m"]
 
 
-def test_a_job_that_ray_refuses_is_an_error_with_a_hint() -> None:
-    """Schedules show such errors in their status; others would reach only the log."""
+@contextmanager
+def answering_about_jobs(status: int) -> Iterator[Cluster]:
+    """A cluster whose dashboard tells its version, and has one answer to everything else."""
 
-    def dashboard(method: str, *_: object) -> tuple[int, bytes]:
-        return (200, b'{"ray_version": "9.9"}') if method == "GET" else (500, b"no agent")
+    def dashboard(_: str, path: str, *__: object) -> tuple[int, bytes]:
+        return (200, b'{"ray_version": "9.9"}') if path == "/api/version" else (status, b"no agent")
 
-    with answering(dashboard) as url, pytest.raises(Unavailable, match=r"train-m.*no agent"):
-        submit(Cluster("x", "127.0.0.1:1", url, "/home", {}), "train-m", ["train", "m"], {})
+    with answering(dashboard) as url:
+        yield Cluster("x", "127.0.0.1:1", url, "/home", {})
+
+
+@pytest.mark.parametrize("status", [400, 500, 503])
+@pytest.mark.parametrize(
+    "ask",
+    [
+        failure,
+        forget,
+        stop,
+        lambda cluster, job: follow(cluster, job, lambda: None),
+        lambda cluster, job: submit(cluster, job, ["train", "m"], {}),
+    ],
+)
+def test_a_failed_request_is_not_taken_for_a_job_that_is_gone(ask: Any, status: int) -> None:
+    """The job may still be running. Schedules show such errors in their status."""
+    with (
+        answering_about_jobs(status) as cluster,
+        pytest.raises(Unavailable, match=r"train-m.*no agent"),
+    ):
+        ask(cluster, "train-m")
+
+
+def test_a_job_that_ray_does_not_know_has_ended() -> None:
+    """Ray forgets its jobs when the platform stops."""
+    with answering_about_jobs(404) as cluster:
+        stop(cluster, "train-m")
+        forget(cluster, "train-m")
+        assert failure(cluster, "train-m") == "the platform stopped before the job ended"
 
 
 @pytest.mark.parametrize("status", [404, 500, 503])
