@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from tempfile import gettempdir
 
 import pyarrow as pa
 
 from tondo.features.batch.join import join_in_memory
 from tondo.features.joined import join_plan
 from tondo.features.offline.events import LakeEvents, events_of
-from tondo.features.offline.join import columns_read, join_table, read_snapshots, rows_to_join
+from tondo.features.offline.exchange import open_exchange, write_parts
+from tondo.features.offline.join import columns_read, join_local, read_snapshots, rows_to_join
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.lake_files import ahead
+from tondo.features.offline.outputs import scratch_beside
+from tondo.features.offline.spine import PART_ROWS
 from tondo.features.outside.table import OutsideTable
 from tondo.features.plan import ServicePlan
 from tondo.features.sources import Source
 
 _THREADS = 2
-_ONCE = 5_000_000
-"""The most events of other entities that are loaded once for all pieces, and not for each."""
+FEW_EVENTS = 1_000_000
+"""The most events of other entities that stay in memory, where every piece sorts them again."""
 
 
 class JoinedEvents:
@@ -55,36 +60,45 @@ class JoinedEvents:
         known = self._source.available_at
         own = [name for name in columns if name not in self._source.joined]
         read = [*dict.fromkeys([*own, *plan.key_columns, known])]
-        join = _Joining(plan, self._lake, known, self._snapshots)
+        snapshots = read_snapshots(plan, self._lake, self._snapshots)
+        join = _piece_by_piece if _has_few_events(plan, self._lake) else _in_stages
         pieces = self._table.pieces(snapshot, read, where)
-        yield from ahead(lambda rows: join(rows).select(columns), pieces, _THREADS)
+        for rows in join(plan, self._lake, snapshots, pieces, known):
+            yield rows.select(columns)
 
 
-class _Joining:
-    """Adds the columns of a plan to rows, as of the times in their column ``known``."""
-
-    def __init__(
-        self, plan: ServicePlan, lake: Lake, known: str, snapshots: Mapping[str, int] | None
-    ) -> None:
-        self._plan, self._lake, self._known = plan, lake, known
-        self._snapshots = read_snapshots(plan, lake, snapshots)
-        self._events: dict[str, pa.Table] | None = None
-        if rows_to_join(plan, lake, pa.table({})) <= _ONCE:
-            self._events = events_behind(plan, lake, self._snapshots)
-
-    def __call__(self, rows: pa.Table) -> pa.Table:
-        if self._events is not None:
-            return join_in_memory(self._plan, self._events, rows, self._known)
-        return join_table(
-            self._plan, self._lake, rows, time_column=self._known, snapshots=self._snapshots
-        )
+def _has_few_events(plan: ServicePlan, lake: Lake) -> bool:
+    """Whether a plan is known to read few events; tables outside do not tell their size."""
+    is_outside = any(view.view.source.at is not None for view in plan.views)
+    return not is_outside and rows_to_join(plan, lake, pa.table({})) <= FEW_EVENTS
 
 
-def events_behind(
-    plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int]
-) -> dict[str, pa.Table]:
-    """All events that a plan reads, by source."""
-    return {
+def _piece_by_piece(
+    plan: ServicePlan,
+    lake: Lake,
+    snapshots: Mapping[str, int],
+    pieces: Iterable[pa.Table],
+    known: str,
+) -> Iterator[pa.Table]:
+    """The pieces with the plan's columns, as of the times in their column ``known``."""
+    events = {
         name: events_of(source, lake).scan(snapshots[source.table], columns)
         for name, (source, columns) in columns_read(plan).items()
     }
+    return ahead(lambda rows: join_in_memory(plan, events, rows, known), pieces, _THREADS)
+
+
+def _in_stages(
+    plan: ServicePlan,
+    lake: Lake,
+    snapshots: Mapping[str, int],
+    pieces: Iterable[pa.Table],
+    known: str,
+) -> Iterator[pa.Table]:
+    """The same rows, from one join that has all pieces as its spine and reads each event once."""
+    with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
+        write_parts(folder / "rows.arrow", pieces)
+        rows, out = open_exchange(folder / "rows.arrow").read_all(), folder / "joined.arrow"
+        join_local(plan, lake, rows, out, time_column=known, snapshots=snapshots)
+        joined = open_exchange(out).read_all()  # mapped into memory, so it outlasts the folder
+    return (joined.slice(start, PART_ROWS) for start in range(0, joined.num_rows or 1, PART_ROWS))

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
+import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -15,6 +19,7 @@ from tondo.features import (
     Entity,
     FeatureService,
     FeatureView,
+    Parquet,
     Source,
     col,
     count,
@@ -24,6 +29,8 @@ from tondo.features import (
 )
 from tondo.features import sum as total
 from tondo.features.library import Library
+from tondo.features.offline import events as tables
+from tondo.features.offline import join, joined_events
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import in_this_process, join_table, run_join
 from tondo.features.offline.lake import Lake, source_table
@@ -52,10 +59,11 @@ OUTERS = st.lists(st.fixed_dictionaries({"user": USERS, "bought": ITEMS, "shop":
                                          "known": TIMES}), max_size=12)  # fmt: skip
 
 
-def service(event_id: str | None, lateness: int | None) -> ServicePlan:
+def service(event_id: str | None, lateness: int | None, at: Parquet | None = None) -> ServicePlan:
     """Features of users over the prices and shops of what they bought, as of then."""
     changes = Source("changes", table="lake.changes", event_time="at", available_at="known",
                      schema=INNER, event_id=event_id, lateness=lateness)  # fmt: skip
+    changes = changes if at is None else replace(changes, table="", at=at)
     item, shop = Entity("item", key="item", type=int), Entity("shop", key="shop")
     prices = FeatureView("prices", entity=item, source=changes, ttl=9_000, features={
         "price": last(col("price")), "recent": mean(col("price")).over(6_000),
@@ -85,7 +93,7 @@ def filled(lake: Lake, plan: ServicePlan, events: dict[str, list[Event]]) -> Lak
 
 
 @given(INNERS, OUTERS, st.sampled_from([None, "id"]), st.sampled_from([None, 5_000]),
-       st.lists(TIMES, min_size=1, max_size=4), st.booleans())  # fmt: skip
+       st.lists(TIMES, min_size=1, max_size=4), st.booleans(), st.booleans())  # fmt: skip
 def test_joins_agree_with_the_oracle(
     changes: list[Event],
     bought: list[Event],
@@ -93,15 +101,16 @@ def test_joins_agree_with_the_oracle(
     lateness: int | None,
     times: list[int],
     inclusive: bool,
+    are_few: bool,
 ) -> None:
     """Late, repeated and simultaneous events on both sides, at any time."""
     plan, events = service(event_id, lateness), {"changes": changes, "bought": bought}
     lake = filled(MemoryLake(), plan, events)
     rows = [{"user": user} for user in ("u", "v", None) for _ in times]
     moments = times * 3
-    answers = join_table(
-        plan, lake, spine_of(plan, rows, moments), time_column=AT, inclusive=inclusive
-    )
+    spine = spine_of(plan, rows, moments)
+    with patch.object(joined_events, "FEW_EVENTS", len(changes) if are_few else -1):
+        answers = join_table(plan, lake, spine, time_column=AT, inclusive=inclusive)
     expected = [joined(plan, events, r, q, inclusive) for r, q in zip(rows, moments, strict=True)]
     for output in plan.outputs:
         got = plain(answers.column(output.column))
@@ -125,18 +134,51 @@ def test_tails_agree_with_the_oracle(
         assert same(served.values, [expected[output.column] for output in plan.outputs])
 
 
-def test_a_staged_join_is_the_same(tmp_path: Path) -> None:
-    """Joins that are too large for memory first write the joined rows to files."""
+def shop(folder: Path, appends: int = 1) -> tuple[ServicePlan, Lake, pa.Table]:
+    """A plan, a lake with some hundred events in files, and a spine."""
     plan = service("id", None)
     changes = [{"item": n % 5, "shop": "s", "price": n / 3, "id": f"{n}", "at": 50 * n,
                 "known": 50 * n + n % 7} for n in range(400)]  # fmt: skip
     bought = [{"user": f"{n % 9}", "bought": n % 6, "shop": "s", "n": n, "id": f"{n % 350}",
                "at": 49 * n, "known": 49 * n + n % 9} for n in range(400)]  # fmt: skip
-    lake = filled(IcebergLake(tmp_path / "lake"), plan, {"changes": changes, "bought": bought})
+    lake = IcebergLake(folder / "lake")
+    for n in range(appends):
+        filled(lake, plan, {"changes": changes[n::appends], "bought": bought[n::appends]})
     rows, times = [{"user": f"{n % 10}"} for n in range(100)], [200 * n for n in range(100)]
-    spine, out = spine_of(plan, rows, times), tmp_path / "out.parquet"
+    return plan, lake, spine_of(plan, rows, times)
+
+
+def test_a_staged_join_is_the_same(tmp_path: Path) -> None:
+    """Joins that are too large for memory first write the joined rows to files."""
+    (plan, lake, spine), out = shop(tmp_path), tmp_path / "out.parquet"
     report = run_join(
         plan, lake, spine, out, in_this_process(), 2, time_column=AT, always_staged=True
     )
     assert sorted(report.snapshots) == ["lake.bought", "lake.changes"]
     assert pq.read_table(out).equals(join_table(plan, lake, spine, time_column=AT))
+
+
+def test_many_events_are_read_once_for_all_pieces(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise ten times the data would take a hundred times as long. No scratch file stays."""
+    plan, lake, spine = shop(tmp_path, appends=4)
+    expected = join_table(plan, lake, spine, time_column=AT)
+    (scratch := tmp_path / "scratch").mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(scratch))
+    monkeypatch.setattr(tables, "_TOGETHER", 1)
+    monkeypatch.setattr(joined_events, "FEW_EVENTS", 0)
+    monkeypatch.setattr(join, "IN_MEMORY_ROWS", 0)
+    with patch.object(lake, "files", wraps=lake.files) as listed:
+        assert join_table(plan, lake, spine, time_column=AT).equals(expected)
+    assert sorted(call.args[0] for call in listed.mock_calls) == ["lake.bought", "lake.changes"]
+    assert not list(scratch.iterdir())
+
+
+def test_the_joined_table_may_be_outside(tmp_path: Path) -> None:
+    """Its size is not known, so it is joined like a large one."""
+    plan, lake, spine = shop(tmp_path)
+    (folder := tmp_path / "changes").mkdir()
+    pq.write_table(lake.scan("lake.changes", columns=list(INNER)), folder / "all.parquet")
+    outside = join_table(service("id", None, Parquet(folder)), lake, spine, time_column=AT)
+    assert outside.equals(join_table(plan, lake, spine, time_column=AT))
