@@ -104,10 +104,9 @@ def place_within(
     places = low.copy()
     longest = int((high - low).max()) if len(low) else 0
     for step in (1 << bit for bit in reversed(range(longest.bit_length()))):
-        further = places + step
-        inside = further <= high
-        inside &= before(times[np.minimum(further, len(times)) - 1], moments)
-        np.add(places, step, out=places, where=inside)
+        last = places + (step - 1)
+        is_passed = (last < high) & before(times.take(last, mode="clip"), moments)
+        places += is_passed * step  # a masked addition takes several times as long
     return places
 
 

@@ -28,21 +28,21 @@ def bucket_of(keys: pa.Table, buckets: int) -> npt.NDArray[np.int64]:
 
 
 def _hashes(values: pa.Array) -> Hashes:
-    """The hash of every value; each distinct value is hashed only once."""
-    distinct = values.dictionary_encode()
-    unique, codes = distinct.dictionary, pc.fill_null(distinct.indices, 0)
-    if len(unique) == 0:
+    """The hash of every value, and any number for a null."""
+    if values.null_count == len(values):
         return np.zeros(len(values), dtype=np.uint32)
-    is_text = pa.types.is_string(unique.type)
-    if pa.types.is_floating(unique.type):
-        unique = pa.array((unique.to_numpy().astype("<f8") + 0.0).view("<i8"))  # −0.0 is 0.0
-    by_code = _of_text(unique) if is_text else _of_numbers(unique.cast(pa.int64()))
-    hashes: Hashes = by_code[codes.to_numpy(zero_copy_only=False)]
-    return hashes
+    if pa.types.is_string(values.type):
+        distinct = values.dictionary_encode()  # texts are slow to hash, so each is hashed once
+        hashes: Hashes = _of_text(distinct.dictionary)[distinct.indices.fill_null(0).to_numpy()]
+        return hashes
+    if pa.types.is_floating(values.type):
+        floats = values.fill_null(0).to_numpy().astype("<f8") + 0.0  # −0.0 is 0.0
+        return _of_numbers(floats.view("<i8"))
+    return _of_numbers(values.cast(pa.int64()).fill_null(0).to_numpy())
 
 
-def _of_numbers(numbers: pa.Array) -> Hashes:
-    words = numbers.to_numpy(zero_copy_only=False).astype("<i8").view("<u4").reshape(-1, 2)
+def _of_numbers(numbers: npt.NDArray[np.int64]) -> Hashes:
+    words = numbers.astype("<i8").view("<u4").reshape(-1, 2)
     return _finished(_mixed(_mixed(np.zeros(len(words), np.uint32), words[:, 0]), words[:, 1]), 8)
 
 

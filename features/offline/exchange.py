@@ -26,7 +26,8 @@ def write_split(
     path: Place, table: pa.Table, place: npt.NDArray[np.int64], places: int
 ) -> list[int]:
     """Writes one batch per place, with the rows in their order; returns the size of each."""
-    order = np.argsort(place, kind="stable")
+    # NumPy sorts numbers of up to 16 bits by counting, which is ten times as fast.
+    order = np.argsort(place.astype(np.min_scalar_type(places)), kind="stable")
     ordered = table.take(pa.array(order)).combine_chunks()
     cuts = np.searchsorted(place[order], np.arange(places + 1)).tolist()
     with _created(path, table.schema) as writer:
