@@ -8,6 +8,7 @@ copies the checkpoint for workers on other nodes.
 
 from __future__ import annotations
 
+import gc
 import logging
 import os
 import threading
@@ -26,7 +27,7 @@ from tondo.features.clock import Clock, SystemClock
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.store import Version
-from tondo.features.stream.landing import BLOCK
+from tondo.features.stream.landing import ALLOCATIONS, BLOCK
 from tondo.features.stream.pace import SETTLING, Pace
 from tondo.features.stream.screen import OUTCOMES
 
@@ -162,6 +163,7 @@ class StreamWorker:
         clock: Clock | None = None,
         traces: OpenTraces = lambda: None,
     ) -> None:
+        gc.set_threshold(ALLOCATIONS)
         self._build = build
         self._flush_s, self._land_s, self._snapshot_s = flush_s, land_s, snapshot_s
         self._clock = clock or SystemClock()

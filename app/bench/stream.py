@@ -10,6 +10,7 @@ select it (TONDO_STREAM_LOG=kafka), else the embedded one. All other data is in 
 
 from __future__ import annotations
 
+import gc
 import tempfile
 import threading
 import time
@@ -39,7 +40,7 @@ from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.generation import Generation, Progress, space_of
-from tondo.features.stream.landing import BLOCK
+from tondo.features.stream.landing import ALLOCATIONS, BLOCK
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.pace import SETTLING, Pace
 from tondo.features.stream.processor import StreamProcessor
@@ -126,7 +127,8 @@ class Worker:
         joined: Joined | None = None,
     ) -> None:
         self._log, self._store = log, _store(folder / "online", payments.version(view))
-        self._pause_s = pause_s
+        self._pause_s, self._thresholds = pause_s, gc.get_threshold()
+        gc.set_threshold(ALLOCATIONS)
         self._checkpoint = Checkpoint(folder / "checkpoint")
         self._settling_us = 0 if joined is None else SETTLING
         self._processor = StreamProcessor(
@@ -201,6 +203,7 @@ class Worker:
     def close(self) -> None:
         """Releases the partition."""
         self._processor.close()
+        gc.set_threshold(*self._thresholds)
 
     def _read_all(self) -> None:
         is_behind, pace = True, Pace(self._pause_s / 2)

@@ -22,6 +22,11 @@ from tondo.features.sources import Source
 from tondo.features.stream.screen import Block
 
 BLOCK = 10_000
+ALLOCATIONS = 5 * BLOCK
+"""The new objects after which a worker's garbage collector runs: more than a block has.
+
+Events are freed without it, and scanning them took a fifth of a worker's time.
+"""
 Judge = Callable[[int, int], Block | None]
 """Returns judged events from an offset on, up to a limit; None at the end."""
 

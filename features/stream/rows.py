@@ -7,6 +7,7 @@ is wrapped once more. A flag marks rows with such values, so that others cost no
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from itertools import repeat
 from math import isfinite
 from typing import Any
 
@@ -38,8 +39,7 @@ def as_rows(rows: pa.Table) -> list[dict[str, Any]]:
         as_list(pc.cast(column, pa.int64()) if pa.types.is_timestamp(column.type) else column)
         for column in rows.columns
     ]
-    names = rows.column_names  # not in the loop: making the list takes longer than a row
-    return [dict(zip(names, row, strict=True)) for row in zip(*columns, strict=True)]
+    return list(map(dict, map(zip, repeat(rows.column_names), zip(*columns, strict=True))))
 
 
 def unpack_row(payload: bytes, escaped: bool) -> dict[str, Any]:
@@ -57,9 +57,9 @@ def _pack(number: int, row: Mapping[str, Any]) -> Packed:
 
 def _packed(row: dict[str, Any]) -> Packed:
     values = row.values()
-    if _ATOMS.issuperset(map(type, values)) or all(map(_is_plain, values)):
-        return orjson.dumps(row), False
-    return orjson.dumps({name: _escape(value) for name, value in row.items()}), True
+    is_plain = _ATOMS.issuperset(map(type, values)) or all(map(_is_plain, values))
+    text = orjson.dumps(row if is_plain else {name: _escape(value) for name, value in row.items()})
+    return bytes(memoryview(text)), not is_plain  # a copy: orjson keeps 4 KiB for every result
 
 
 def _is_plain(value: Any) -> bool:

@@ -199,6 +199,7 @@ class Segment:
                     escaped = record.flags & _ESCAPED != 0
                     row = NO_ROW if record.erased else unpack_row(record.payload, escaped)
                     events.append(Event(record.offset, record.appended_at, row))
+                if events:
                     self._cursor = record.after
             return events, end
 

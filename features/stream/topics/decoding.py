@@ -18,6 +18,7 @@ from tondo.features.reading.json_text import parse_json
 
 Decode = Callable[[bytes], Any]
 _WITH_SCHEMA, _HEAD = b"\0", 5
+_IN_JSON = frozenset({bool, float, int, str, type(None)})
 _AS_NUMBERS = frozenset(
     f"{prefix}timestamp-{unit}" for prefix in ("", "local-") for unit in ("millis", "micros")
 )
@@ -130,7 +131,7 @@ def _with_numbers(schema: Any) -> Any:
 def _plain(value: Any) -> Any:
     """The value as JSON has it."""
     if isinstance(value, dict):
-        return {name: _plain(part) for name, part in value.items()}
+        return {name: v if type(v) in _IN_JSON else _plain(v) for name, v in value.items()}
     if isinstance(value, list):
         return [_plain(part) for part in value]
     if isinstance(value, bytes):
