@@ -172,6 +172,8 @@ def test_many_events_are_read_once_for_all_pieces(
     with patch.object(lake, "files", wraps=lake.files) as listed:
         assert join_table(plan, lake, spine, time_column=AT).equals(expected)
     assert sorted(call.args[0] for call in listed.mock_calls) == ["lake.bought", "lake.changes"]
+    before_all = spine_of(plan, [{"user": "1"}], [-1])
+    assert join_table(plan, lake, before_all, time_column=AT)["taste__mean"].to_pylist() == [None]
     assert not list(scratch.iterdir())
 
 
