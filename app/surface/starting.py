@@ -21,12 +21,14 @@ from tondo.app.times import read_duration
 @reads_files
 def init(
     folder: Annotated[Path, typer.Argument(metavar="NAME", help="The folder to create.")],
+    # What a shell makes of --data *.csv: an option takes only the first of the files.
+    more: Annotated[list[Path] | None, typer.Argument(metavar="FILES", hidden=True)] = None,
     template: Annotated[
         str, typer.Option("--template", "-t", help="classification, regression or network.")
     ] = "classification",
     data: Annotated[
         list[Path] | None,
-        typer.Option(help="Your own file or folder, instead of made-up data; repeatable."),
+        typer.Option(metavar="FILES", help="Your own files or folder, instead of made-up data."),
     ] = None,
     predict: Annotated[str, typer.Option(metavar="COLUMN", help="What to predict.")] = "",
     time: Annotated[
@@ -45,8 +47,9 @@ def init(
 
     with usage():
         if data:
-            decided = _draft(folder, project_name(folder), data, predict, ahead, time, written)
-        elif predict or ahead or time:
+            files = [*data, *(more or [])]
+            decided = _draft(folder, project_name(folder), files, predict, ahead, time, written)
+        elif more or predict or ahead or time:
             raise BadInput("there is no data to learn from", "Name your files with --data.")
         else:
             make_project(folder, template, datetime.now(UTC))

@@ -67,6 +67,20 @@ def flowers(folder: Path) -> None:
     csv.write_csv(pa.table(columns), folder / "flowers.csv")
 
 
+def test_files_may_be_named_as_a_shell_expands_them(tondo: Tondo, tmp_path: Path) -> None:
+    """``--data *.csv`` is the same as the option for each file. Without it, they are refused."""
+    orders(tmp_path)
+    files = sorted(tmp_path.glob("*.csv"))
+    repeated = [word for file in files for word in ("--data", file)]
+    for name, words in {"one": ["--data", *files], "two": repeated}.items():
+        assert tondo("init", tmp_path / name, *words, "--predict", "returned").code == 0
+    one, two = ((tmp_path / name / "definitions.py").read_text() for name in ("one", "two"))
+    assert one == two
+    refused = tondo("init", tmp_path / "three", *files)
+    assert (refused.code, (tmp_path / "three").exists()) == (2, False)
+    assert "Name your files with --data." in refused.err
+
+
 def test_related_tables_become_features(tondo: Tondo, tmp_path: Path) -> None:
     """By keys with the same values; a refund is not known when an order is placed."""
     orders(tmp_path)
