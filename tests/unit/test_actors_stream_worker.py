@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 from typing import Any
 
 import pytest
@@ -66,6 +67,7 @@ def test_an_outage_is_told_and_never_heard_as_silence() -> None:
     """An idle worker says up to when it has heard everything; one that cannot read does not."""
     clock, partition = ManualClock(NOW), Partition()
     built: Any = partition
+    thresholds = gc.get_threshold()  # a worker takes the process for its own
     worker = StreamWorker("tondo:stream:taps:0", lambda: built, no_topic, 0.001, clock=clock)
     try:
         wait_until(lambda: partition.heard, 30, "a first round")
@@ -83,6 +85,7 @@ def test_an_outage_is_told_and_never_heard_as_silence() -> None:
         assert set(partition.heard) == {NOW + 5 * MINUTE - 10 * SECOND}
     finally:
         worker.close()
+        gc.set_threshold(*thresholds)
 
 
 def test_the_span_of_an_event_lasts_until_it_is_online() -> None:
