@@ -25,6 +25,7 @@ BASELINES = {
     "serving": "uvicorn with ONNX Runtime; stock Ray Serve",
     "stream": "a bare loop over the same events, no windows",
     "training": "XGBoost without Ray; Optuna in a plain loop",
+    "wide": "the join of the same features",
     "writers": "events that are sent one by one",
 }
 """The baseline of each benchmark. The module of its name has a function ``run``."""

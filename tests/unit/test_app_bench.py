@@ -27,6 +27,7 @@ from tondo.app.platform.compose import open_platform
         pytest.param("gallery", 1_000, marks=pytest.mark.thorough),
         pytest.param("models", 100, marks=pytest.mark.thorough),
         pytest.param("online-store", 1_000, marks=pytest.mark.thorough),
+        pytest.param("wide", 100, marks=pytest.mark.thorough),
         pytest.param("console", 1, marks=pytest.mark.release),
         pytest.param("ingest", 1_000, marks=pytest.mark.release),
         pytest.param("scale", 10_000, marks=pytest.mark.release),
