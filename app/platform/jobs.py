@@ -87,9 +87,14 @@ def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
 
     Raises AppError with the end of its log if it failed.
     """
+    for _ in _polls(cluster, job):
+        tick()  # outside of the polls, so that its errors are not taken for the dashboard's
+
+
+def _polls(cluster: Cluster, job: str) -> Iterator[None]:
     with _asking(cluster, f"the job {job}") as jobs:
         while (state := jobs.get_job_status(job).value) not in _ENDED:
-            tick()
+            yield
             time.sleep(_POLL_SECONDS)
         if state != "SUCCEEDED":
             raise _failed(job, state, jobs.get_job_logs(job))

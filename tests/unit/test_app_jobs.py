@@ -73,6 +73,19 @@ def test_a_failed_request_is_not_taken_for_a_job_that_is_gone(ask: Any, status: 
         ask(cluster, "train-m")
 
 
+def test_a_closed_pipe_is_not_blamed_on_the_dashboard() -> None:
+    """As when the progress of a training is piped into head."""
+    job = {"ray_version": "9.9", "type": "SUBMISSION", "entrypoint": "tondo", "status": "RUNNING"}
+
+    def tick() -> None:
+        raise BrokenPipeError
+
+    with answering(lambda *_: (200, json.dumps(job).encode())) as url:
+        cluster = Cluster("x", "127.0.0.1:1", url, "/home", {})
+        with pytest.raises(BrokenPipeError):
+            follow(cluster, "train-m", tick)
+
+
 def test_a_job_that_ray_does_not_know_has_ended() -> None:
     """Ray forgets its jobs when the platform stops."""
     with answering_about_jobs(404) as cluster:
