@@ -1,11 +1,16 @@
-"""The environment in which a child process imports the same Tondo as its parent."""
+"""Ties a child process to its parent: it imports the same Tondo, and does not outlive it."""
 
 from __future__ import annotations
 
 import os
 import sysconfig
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from asyncio.subprocess import Process
 
 
 def importing_tondo(environ: Mapping[str, str]) -> dict[str, str]:
@@ -19,3 +24,19 @@ def importing_tondo(environ: Mapping[str, str]) -> dict[str, str]:
     if folder in paths or folder in {sysconfig.get_path("purelib"), sysconfig.get_path("platlib")}:
         return dict(environ)
     return {**environ, "PYTHONPATH": os.pathsep.join(filter(None, [*paths, folder]))}
+
+
+async def end_with_parent(child: Process) -> None:
+    """Waits for a child, which is killed if this process ends first, even by SIGKILL.
+
+    A shell waits for the end of a pipe that only this process holds open.
+    """
+    import asyncio
+
+    guard = await asyncio.create_subprocess_exec(
+        "/bin/sh", "-c", f"read _; kill -9 {child.pid}", stdin=asyncio.subprocess.PIPE
+    )
+    await child.wait()
+    with suppress(ProcessLookupError):
+        guard.kill()  # before another process gets the child's id
+    await guard.wait()

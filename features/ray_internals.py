@@ -35,12 +35,14 @@ def prepare_haproxy() -> None:
 
     Serve's controller calls this when it starts. Serve has settings for some values of HAProxy, but
     not for rules. It notices only after 30 s that HAProxy has died, and the new one would have no
-    routes at first.
+    routes at first. And after ``ray stop`` the old one would keep the port, with its old routes.
     """
     import asyncio
 
     from ray.serve._private import haproxy
     from ray.util.metrics import Counter
+
+    from tondo.features.child_process import end_with_parent
 
     class FrontDoor(haproxy.HAProxyApi):  # type: ignore[misc]
         """The HAProxy of a node, which is a new process after each change of a replica."""
@@ -50,6 +52,7 @@ def prepare_haproxy() -> None:
             self._proc: Any = None
             self._replacing = asyncio.Lock()
             self._watching: set[asyncio.Task[None]] = set()
+            self._guards: set[asyncio.Task[None]] = set()
             self._restarts = Counter("tondo_haproxy_restarts_total", "HAProxy processes that died")
 
         def _generate_config_file_internal(self) -> None:
@@ -61,9 +64,9 @@ def prepare_haproxy() -> None:
 
         async def _start_and_wait_for_haproxy(self, *arguments: str, **options: Any) -> Any:
             process = await super()._start_and_wait_for_haproxy(*arguments, **options)
-            task = asyncio.create_task(self._watch(process))
-            self._watching.add(task)
-            task.add_done_callback(self._watching.discard)
+            for tasks, work in ((self._watching, self._watch), (self._guards, end_with_parent)):
+                tasks.add(task := asyncio.create_task(work(process)))
+                task.add_done_callback(tasks.discard)
             return process
 
         async def _graceful_reload(self) -> None:

@@ -93,13 +93,17 @@ class Machine:
 
     def runs(self, title: str) -> bool:
         """Whether the title of one of its processes contains this."""
+        return bool(self.pids(title))
+
+    def pids(self, title: str) -> set[int]:
+        """Its processes whose titles contain this."""
         titled = (
             process.pid
             for process in psutil.process_iter(["cmdline"])
             if title in " ".join(process.info["cmdline"] or ())
         )
         here = _processes_of(self._first())
-        return bool(here) and any(_processes_of(pid) == here for pid in titled)
+        return {pid for pid in titled if here and _processes_of(pid) == here}
 
     def root(self) -> Path:
         """The disk as it is seen from outside."""

@@ -141,8 +141,14 @@ def test_ray_up_brings_everything_back() -> None:
             here.run("ray", "job", "submit", shop, "--", "tondo", "deploy")
         answers = wait_until(lambda: all_answers(here, request), PATIENCE, "both answer")
         here.ray("down", "--yes")
-        assert not here.platform[0].runs("raylet")
+        head, worker = here.platform
+        wait_until(lambda: not head.runs("haproxy.cfg"), PATIENCE, "the head's HAProxy ends")
+        assert not head.runs("raylet")
+        # The worker goes on answering until the new head restarts it, some time after `ray up`.
+        old = worker.pids("haproxy.cfg")
+        assert old
         here.ray("up", "--yes")
+        wait_until(lambda: not old & worker.pids("haproxy.cfg"), PATIENCE, "its HAProxy ends")
         wait_until(lambda: all_answers(here, request), PATIENCE, "both answer again")
         assert [all_answers(here, request) for _ in range(10)] == [answers] * 10
         assert "Deployment/" in here.ray("exec", "tondo status -o json")
