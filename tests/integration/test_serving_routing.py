@@ -211,12 +211,19 @@ class Visitor:
 
 def front_door() -> psutil.Process:
     """The HAProxy that was started last."""
+    # While one takes over, a look may list the processes before it starts and miss both.
+    started = wait_until(haproxies, 60, "HAProxy runs")
+    return started[max(started)]
+
+
+def haproxies() -> dict[float, psutil.Process]:
+    """The processes of HAProxy by the time of their start."""
     started = {}
     for process in psutil.Process().children(recursive=True):
         with suppress(psutil.NoSuchProcess):
             if process.name() == "haproxy":
                 started[process.create_time()] = process
-    return started[max(started)]
+    return started
 
 
 @pytest.mark.newest_ray
