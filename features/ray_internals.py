@@ -35,7 +35,7 @@ def prepare_haproxy() -> None:
 
     Serve's controller calls this when it starts. Serve has settings for some values of HAProxy, but
     not for rules. It notices only after 30 s that HAProxy has died, and the new one would have no
-    routes at first. And after ``ray stop`` the old one would keep the port, with its old routes.
+    routes at first. It also leaves HAProxy running after ``ray stop``, which blocks the port.
     """
     import asyncio
 

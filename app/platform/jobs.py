@@ -88,7 +88,7 @@ def follow(cluster: Cluster, job: str, tick: Callable[[], None]) -> None:
     Raises AppError with the end of its log if it failed.
     """
     for _ in _polls(cluster, job):
-        tick()  # outside of the polls, so that its errors are not taken for the dashboard's
+        tick()  # not in _polls, which would blame its errors on the dashboard
 
 
 def _polls(cluster: Cluster, job: str) -> Iterator[None]:

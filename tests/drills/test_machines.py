@@ -142,9 +142,9 @@ def test_ray_up_brings_everything_back() -> None:
         answers = wait_until(lambda: all_answers(here, request), PATIENCE, "both answer")
         here.ray("down", "--yes")
         head, worker = here.platform
-        wait_until(lambda: not head.runs("haproxy.cfg"), PATIENCE, "the head's HAProxy ends")
         assert not head.runs("raylet")
-        # The worker goes on answering until the new head restarts it, some time after `ray up`.
+        wait_until(lambda: not head.runs("haproxy.cfg"), PATIENCE, "the head's HAProxy ends")
+        # `ray up` returns before the worker is restarted, and its old processes still answer.
         old = worker.pids("haproxy.cfg")
         assert old
         here.ray("up", "--yes")
