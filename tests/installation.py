@@ -6,6 +6,7 @@ Everything goes through subprocesses, sockets and process ids; nothing reaches i
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -36,7 +37,13 @@ _PORTS = (
     "TONDO_SERVING_HAPROXY_METRICS_PORT",
     "TONDO_SERVING_HAPROXY_STATS_PORT",
 )
+_TIMED_OUT = re.compile(r"(after|within) [\d.]+ s\b")
+"""How ``tondo wait`` and ``tondo up`` report a timeout."""
 _never = threading.Event()
+
+
+class WaitTimeout(Exception):
+    """The platform did not reach a state in time. Unlike a failed assertion, it may be retried."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,10 +93,19 @@ class Installation:
     def tondo(self, *arguments: str, exits: int = 0, timeout: float = 600) -> str:
         """What a command prints; it must end with the exit code that is expected.
 
-        That is its output, or its errors if it is expected to fail.
+        That is its output, or its errors if it is expected to fail. Raises WaitTimeout if
+        ``wait`` or ``up`` times out unexpectedly.
         """
-        done = self.run(self.python, "-m", "tondo", *arguments, timeout=timeout)
+        waits = arguments[0] in ("wait", "up")
+        try:
+            done = self.run(self.python, "-m", "tondo", *arguments, timeout=timeout)
+        except subprocess.TimeoutExpired as error:
+            if waits:
+                raise WaitTimeout(str(error)) from error
+            raise
         told = f"$ tondo {' '.join(arguments)}\n{done.stdout}\n{done.stderr}"
+        if waits and done.returncode != exits and _TIMED_OUT.search(done.stderr):
+            raise WaitTimeout(told)
         assert done.returncode == exits, told
         assert "Traceback" not in done.stderr, told
         return done.stdout if exits == 0 else done.stderr
@@ -179,13 +195,35 @@ def installed(
             shutil.rmtree(ray, ignore_errors=True)
 
 
-def wait_until(holds: Callable[[], Any], seconds: float, what: str) -> Any:
-    """Looks again and again until something holds; returns it, or fails saying what did not."""
-    limit = time.monotonic() + seconds
-    while not (found := holds()):
-        assert time.monotonic() < limit, f"not within {seconds:g} s: {what}"
-        _never.wait(0.1)
-    return found
+def wait_until(
+    condition: Callable[[], Any], seconds: float, what: str, max_pause_s: float = 1.0
+) -> Any:
+    """Waits for a state, such as a process being back, and returns the condition's value.
+
+    Raises WaitTimeout, after which the test may be retried. For a condition about data, use
+    ``assert_eventually``.
+    """
+    if result := _poll(condition, seconds, max_pause_s):
+        return result
+    raise WaitTimeout(f"not within {seconds:g} s: {what}")
+
+
+def assert_eventually(condition: Callable[[], Any], seconds: float, what: str) -> Any:
+    """Asserts that data arrives or becomes correct in time, and returns the condition's value.
+
+    Raises AssertionError, so the test is never retried.
+    """
+    result = _poll(condition, seconds, max_pause_s=1.0)
+    assert result, f"not within {seconds:g} s: {what}"
+    return result
+
+
+def _poll(condition: Callable[[], Any], seconds: float, max_pause_s: float) -> Any:
+    """Returns the condition's first true value, or its last one. Backs off as time passes."""
+    start = time.monotonic()
+    while not (result := condition()) and (elapsed := time.monotonic() - start) < seconds:
+        _never.wait(min(0.05 + elapsed / 10, max_pause_s))
+    return result
 
 
 def own_ports(*more: str) -> dict[str, str]:

@@ -25,7 +25,7 @@ import ray
 from ray import _raylet
 from ray.cluster_utils import Cluster
 
-from tests.installation import wait_until
+from tests.installation import assert_eventually, wait_until
 from tests.pings import ping, ping_view, published
 from tests.ports import free_port
 from tondo.actors.control.loop import start_control
@@ -133,8 +133,8 @@ class Watch:
 
     def _finished(self, partition: int) -> dict[str, Any]:
         name, end = stream_actor("pings", partition), self._log.end(partition)
-        wait_until(lambda: _answer(name, "catch_up", end, 0), _PATIENCE, f"{name} reads on")
-        wait_until(lambda: _answer(name, "land"), _PATIENCE, f"{name} lands")
+        assert_eventually(lambda: _answer(name, "catch_up", end, 0), _PATIENCE, f"{name} reads on")
+        assert_eventually(lambda: _answer(name, "land"), _PATIENCE, f"{name} lands")
         return dict(_answer(name, "stats"))
 
     def _spread(self) -> list[int]:

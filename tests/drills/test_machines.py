@@ -17,7 +17,7 @@ import pytest
 
 from tests.drill import Company, all_servers, company, few_servers
 from tests.flights import fewer_flights
-from tests.installation import FAMILY, ROOT, wait_until
+from tests.installation import FAMILY, ROOT, assert_eventually, wait_until
 from tests.launcher import Office, office
 from tests.traffic import Body, Pushing, Traffic
 from tondo.examples.flights.replay import turns
@@ -231,5 +231,5 @@ def check_events(machines: Company, pushing: Pushing, table: str, column: str) -
     def landed() -> Counter[str]:
         return Counter(machines.run(0, "python", "-c", IDS, table, column, "QP-").split())
 
-    wait_until(lambda: pushing.acknowledged <= landed().keys(), PATIENCE, "all landed")
+    assert_eventually(lambda: pushing.acknowledged <= landed().keys(), PATIENCE, "all landed")
     assert set(landed().values()) == {1}

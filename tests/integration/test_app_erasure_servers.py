@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.erasure_world import DEFINITIONS, KEY, fill, held, joined, values_of
-from tests.installation import wait_until
+from tests.installation import assert_eventually
 from tests.servers.redis import RedisServer, redis_server
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import of_definition
@@ -79,7 +79,7 @@ def test_a_key_is_on_no_server_afterwards(
             return not any(held(folder, KEY) for folder in folders)
         return False
 
-    wait_until(is_gone, 120, "no server has the key on its disk")
+    assert_eventually(is_gone, 120, "no server has the key on its disk")
     after = values_of(made, "c0", "c1", "c3"), joined(made, tmp_path / "after.parquet")
     assert after == before
     assert tondo(*ERASE, f"card={KEY}").data["nothingToDo"]

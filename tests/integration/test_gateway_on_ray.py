@@ -19,6 +19,7 @@ import httpx
 import pytest
 
 from tests.gateway_world import KEY, Received, Wire, chat, chat_chunks, model_server
+from tests.installation import assert_eventually, wait_until
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config
@@ -166,7 +167,7 @@ def test_a_limit_holds_over_all_replicas(url: str) -> None:
     """Six requests a minute are six, though two replicas answer in turn."""
     if time.time() % 60 > 45:
         # Too near to the end of the minute: the next one would be counted too.
-        wait_until(lambda: time.time() % 60 < 45, 20)
+        wait_until(lambda: time.time() % 60 < 45, 20, "15 s of the minute are left")
     codes = [post(url, chat(model="echo"), "limited").status_code for _ in range(20)]
     assert codes.count(200) == 6
     assert set(codes) == {200, 429}
@@ -204,7 +205,7 @@ def test_a_stream_survives_new_deployments(url: str, upstream: SlowServer) -> No
     words = re.findall(rb'"content":"w(\d+) "', said)
     assert [int(word) for word in words] == list(range(len(words)))
     assert said.endswith(b"data: [DONE]\n\n")
-    wait_until(lambda: not replicas("STOPPING"), 30)
+    wait_until(lambda: not replicas("STOPPING"), 30, "no replica is stopping")
     assert settled("patient") == spent + 9_000
 
 
@@ -250,13 +251,5 @@ def test_a_replica_killed_mid_stream_ends_the_stream_and_settles(url: str) -> No
             post(url, chat(model="echo"), "paying")
         return settled("paying") > 0
 
-    wait_until(booked, LEASE / 1e6 + 30)
+    assert_eventually(booked, LEASE / 1e6 + 30, "the usage is booked")
     assert settled("paying") <= 10**9
-
-
-def wait_until(condition: Any, seconds: float) -> None:
-    """Returns when the condition holds; fails after so many seconds."""
-    deadline = time.monotonic() + seconds
-    while not condition():
-        assert time.monotonic() < deadline, "it never came true"
-        threading.Event().wait(0.5)

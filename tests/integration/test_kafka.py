@@ -22,7 +22,7 @@ from tests.contracts.event_log import closed_afterwards, numbered
 from tests.contracts.event_log_erasure import *  # noqa: F403
 from tests.contracts.event_log_servers import *  # noqa: F403
 from tests.contracts.event_log_servers import TIMEOUT_S, Mortal, OpenLog
-from tests.installation import wait_until
+from tests.installation import assert_eventually
 from tests.servers.kafka import PASSWORD, USER, KafkaServer, kafka_server
 from tondo.app.platform.compose import kafka_log
 from tondo.app.platform.settings import load_settings
@@ -222,7 +222,7 @@ def test_what_is_erased_leaves_the_disk(other_server: KafkaServer, name: str) ->
         assert held(data, secret)
         assert log.erase({0: range(5), 1: range(4)}) == 9
         assert log.erase({0: range(5), 1: range(4)}) == 0
-        wait_until(lambda: not held(data, secret), 120, "the files are removed")
+        assert_eventually(lambda: not held(data, secret), 120, "the files are removed")
         assert log.append(0, numbered(60)) == 31
     with closing(KafkaLog(other_server.servers, name, 2, ManualClock())) as log:
         assert [event.offset for event in log.read(0, 0, 99)] == list(range(31))

@@ -18,7 +18,7 @@ from tests.contracts.event_log import closed_afterwards, numbered
 from tests.contracts.event_log_erasure import *  # noqa: F403
 from tests.contracts.event_log_servers import *  # noqa: F403
 from tests.contracts.event_log_servers import TIMEOUT_S, Mortal, OpenLog
-from tests.installation import wait_until
+from tests.installation import assert_eventually
 from tests.servers.redis import GuardedRedis, RedisServer, redis_server
 from tondo.features.clock import SystemClock
 from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
@@ -105,7 +105,7 @@ def test_what_is_erased_leaves_the_disk(tmp_path: Path) -> None:
         assert held()
         with closing(RedisLog(running.url, "log", 2, ManualClock())) as log:
             assert log.erase({}) == 0
-            wait_until(lambda: not held(), 60, "the files are written anew")
+            assert_eventually(lambda: not held(), 60, "the files are written anew")
             assert [e.offset for e in log.read(0, 0, 99) if e.erased] == [0, 1, 2, 3, 4]
             assert [e.row["number"] for e in log.read(1, 4, 99)] == list(range(9, 50, 2))
         with redis.Redis.from_url(running.url) as client:

@@ -22,7 +22,7 @@ from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from tests.installation import wait_until
+from tests.installation import assert_eventually, wait_until
 from tests.servers.debezium import debezium
 from tests.servers.kafka import KafkaServer, kafka_server
 from tests.servers.postgres import PostgresServer
@@ -150,7 +150,7 @@ def test_official_serializers_are_understood(
         messages = [*serialized(SchemaRegistryClient({"url": url}), topic), json.dumps(ROW)]
         send(kafka, topic, *messages, partition=0)
         with copying(kafka, source_of(kafka, topic), tmp_path, url) as rows:
-            wait_until(lambda: len(rows()) >= 4, 30, "all are there")
+            assert_eventually(lambda: len(rows()) >= 4, 30, "all are there")
             assert rows() == [ROW] * 4
 
 
@@ -163,7 +163,7 @@ def test_only_committed_messages_count(kafka: KafkaServer, topic: str, tmp_path:
         producer.produce(topic, json.dumps(ROW | {"order_id": number}), partition=1)
         end(30)
     with copying(kafka, source_of(kafka, topic), tmp_path) as rows:
-        wait_until(rows, 30, "one is there")
+        assert_eventually(rows, 30, "one is there")
         assert [row["order_id"] for row in rows()] == [1]
 
 
@@ -199,7 +199,7 @@ def test_each_message_counts_once_whatever_dies(tmp_path: Path) -> None:
                         found[:] = rows()
                     return len(found) >= count
 
-                wait_until(are_there, 60, f"{count} orders")
+                assert_eventually(are_there, 60, f"{count} orders")
             return [row["order_id"] for row in found]
 
         assert copied(1) == [*range(100)]
@@ -211,7 +211,7 @@ def test_each_message_counts_once_whatever_dies(tmp_path: Path) -> None:
             copying(kafka, source, tmp_path / "log", registry.url) as rows,
             pytest.raises(Unavailable, match="schema"),
         ):
-            wait_until(lambda: len(rows()) > 150, 60, "the new schema is needed")
+            assert_eventually(lambda: len(rows()) > 150, 60, "the new schema is needed")
         registry.start()
         assert copied(200) == [*range(200)]
     registry.kill()
@@ -243,7 +243,7 @@ def test_changes_of_a_database_give_its_sums(
             admin = AdminClient({"bootstrap.servers": kafka.servers})
             wait_until(lambda: "shop.public.orders" in admin.list_topics().topics, 60, "it begins")
             with copying(kafka, source, tmp_path / "log") as rows:
-                wait_until(
+                assert_eventually(
                     lambda: sum(row["op"] == "d" for row in rows()) == 12, 60, "all are there"
                 )
                 found = rows()
