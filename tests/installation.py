@@ -14,10 +14,10 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import chdir, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import httpx
 import orjson
@@ -25,9 +25,10 @@ import psutil
 
 from tests.ports import free_ports
 
+if TYPE_CHECKING:
+    from tondo.app.surface.remote import Remote
+
 ROOT = Path(__file__).resolve().parent.parent
-FAMILY = "flights.arrival_delay"
-DEPLOYMENT = f"Deployment/{FAMILY}"
 REPLICA = "ServeReplica:tondo:Predictor"
 _PORTS = (
     "TONDO_HTTP_PORT",
@@ -73,6 +74,18 @@ class Installation:
     def key(self) -> str:
         """The operator's key."""
         return (self.home / "keys" / "operator").read_text().strip()
+
+    @property
+    def api(self) -> Remote:
+        """A client of its control API, in the project of its folder.
+
+        Prefer it to a command for setup, checks and polling: it starts no process.
+        """
+        from tondo.app.surface.remote import connect
+
+        url = self.environment.get("TONDO_URL") or self.http
+        with chdir(self.folder):
+            return connect(url, self.environment.get("TONDO_API_KEY") or self.key)
 
     def port(self, name: str) -> int:
         """One of its ports, by the variable that sets it."""
@@ -145,11 +158,6 @@ class Installation:
         """The one process of an actor."""
         (found,) = self.pids(named)
         return found
-
-    def serving(self) -> int | None:
-        """The version that the deployment says it serves, if it is steady."""
-        status = self.data("get", "Deployment", FAMILY)["status"]
-        return status["serving"]["version"] if status["phase"] == "Steady" else None
 
     def processes(self) -> list[psutil.Process]:
         """Every process of its cluster."""

@@ -5,20 +5,16 @@ from __future__ import annotations
 import itertools
 import threading
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 from typing import Any, Protocol
 from uuid import uuid4
 
 import httpx
-import orjson
 
-from tests.installation import FAMILY, Installation, wait_until
-
-Body = Mapping[str, Any]
-LANDINGS = "/v1/sources/landings/events"
+from tests.installation import wait_until
+from tests.shop import EVENTS_PATH, FAMILY, Body, order
 
 
 class Reachable(Protocol):
@@ -122,19 +118,19 @@ class Pushing:
     """Sends one event after another from a few threads while entered, each only once.
 
     Each thread pauses for ``pause_s`` after an answer. ``make`` returns the event with a number,
-    whose first field is its id. By default it is a landing of the airline ``carrier``.
+    whose first field is its id. By default it is an order of the customer ``key``.
     """
 
     def __init__(
         self,
         platform: Reachable,
-        carrier: str,
+        key: str,
         pause_s: float = 0,
-        path: str = LANDINGS,
-        make: Callable[[str, int], dict[str, Any]] | None = None,
+        path: str = EVENTS_PATH,
+        make: Callable[[str, int], dict[str, Any]] = order,
     ) -> None:
-        self._platform, self._carrier, self._pause_s = platform, carrier, pause_s
-        self._path, self._make = path, make or landing
+        self._platform, self._key, self._pause_s = platform, key, pause_s
+        self._path, self._make = path, make
         self._numbers, self._stop = itertools.count(), threading.Event()
         self._threads = ThreadPoolExecutor(4)
         self.statuses: dict[str, int] = {}
@@ -164,42 +160,10 @@ class Pushing:
     def _run(self) -> None:
         with self._platform.client() as client:
             while not self._stop.is_set():
-                event = self._make(self._carrier, next(self._numbers))
+                event = self._make(self._key, next(self._numbers))
                 try:
                     status = client.post(self._path, json=event).status_code
                 except httpx.HTTPError:
                     status = 0
                 self.statuses[next(iter(event.values()))] = status
                 self._stop.wait(self._pause_s)
-
-
-def streamed(platform: Installation, *, carrier: str, first: int, count: int) -> None:
-    """Landings of an airline that happened just now, through the event log by the command for it.
-
-    Their ids are ``<carrier>-<number>``; returns when they are online and in the lake.
-    """
-    done = ingested(platform, carrier=carrier, first=first, count=count)
-    assert done["rows"] == count, done
-
-
-def ingested(platform: Installation, *, carrier: str, first: int, count: int) -> Any:
-    """The same while others push events; what the command says counts theirs too."""
-    file = platform.folder / f"landings-{carrier}-{first}.ndjson"
-    rows = [orjson.dumps(landing(carrier, number)) for number in range(first, first + count)]
-    file.write_bytes(b"\n".join(rows) + b"\n")
-    return platform.data("features", "ingest", "landings", str(file), "--stream")
-
-
-def landing(carrier: str, number: int) -> dict[str, Any]:
-    """One landing of an airline that happened just now, under its number."""
-    landed = datetime.now(UTC) - timedelta(minutes=5)
-    return {
-        "flight_id": f"{carrier}-{number}",
-        "carrier": carrier,
-        "tailnum": f"N0{carrier}",
-        "origin": "JFK",
-        "dest": "LAX",
-        "arr_delay": float(number % 60),
-        "landed_at": landed.isoformat(),
-        "reported_at": (landed + timedelta(minutes=1)).isoformat(),
-    }

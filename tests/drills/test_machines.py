@@ -17,15 +17,17 @@ import pytest
 
 from tests.drill import Company, all_servers, company, few_servers
 from tests.flights import fewer_flights
-from tests.installation import FAMILY, ROOT, assert_eventually, wait_until
+from tests.installation import ROOT, assert_eventually, wait_until
 from tests.launcher import Office, office
-from tests.traffic import Body, Pushing, Traffic
+from tests.shop import Body
+from tests.traffic import Pushing, Traffic
 from tondo.examples.flights.replay import turns
 
 PATIENCE = 300.0
 PAUSE = 0.2
 """Two cores do the work of several machines, so little is asked of them."""
 
+FAMILY = "flights.arrival_delay"
 REPLAYED = datetime.fromisoformat("2013-11-02T04:00:00Z")
 SHOP = """
 tondo init "$0"
@@ -76,6 +78,21 @@ def orders() -> Sequence[Body]:
 def visit(shop: str, number: int) -> dict[str, str]:
     """A visit just now."""
     return {"visit_id": f"{shop}-{number}", "visited_at": datetime.now(UTC).isoformat()}
+
+
+def landing(carrier: str, number: int) -> dict[str, object]:
+    """A landing of an airline a few minutes ago."""
+    landed = datetime.now(UTC) - timedelta(minutes=5)
+    return {
+        "flight_id": f"{carrier}-{number}",
+        "carrier": carrier,
+        "tailnum": f"N0{carrier}",
+        "origin": "JFK",
+        "dest": "LAX",
+        "arr_delay": float(number % 60),
+        "landed_at": landed.isoformat(),
+        "reported_at": (landed + timedelta(minutes=1)).isoformat(),
+    }
 
 
 class Unsafe:
@@ -179,8 +196,9 @@ def test_each_machine_may_die(tmp_path: Path, flights_sources: Path) -> None:
         )
         assert demo.startswith("{"), demo
         assert all(step["held"] for step in orjson.loads(demo)["steps"]), demo
-        pushing = Pushing(Unsafe(machines), "QP", PAUSE)
-        with Traffic(machines, flights(flights_sources), pause_s=PAUSE) as traffic, pushing:
+        pushing = Pushing(Unsafe(machines), "QP", PAUSE, "/v1/sources/landings/events", landing)
+        bodies = flights(flights_sources)
+        with Traffic(machines, bodies, pause_s=PAUSE, model=FAMILY) as traffic, pushing:
             trained = beside.submit(
                 machines.run,
                 0,

@@ -1,135 +1,192 @@
-"""One real platform for all scenarios: up, fed, trained, materialized and served."""
+"""A real platform that scenarios share. It serves the model of a small shop.
+
+Tests that kill, restart or overload it have the mark ``disruptive``, and never share a platform
+with the other tests.
+"""
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack
-from datetime import datetime
-from itertools import islice
+from dataclasses import replace
 from pathlib import Path
 
-import pyarrow.compute as pc
-import pyarrow.parquet as pq
 import pytest
 
-from tests.installation import DEPLOYMENT, FAMILY, ROOT, Installation, installed, wait_until
+from tests.installation import Installation, WaitTimeout, installed, wait_until
 from tests.ports import free_port
+from tests.scenarios.support import RECOVERY_S, is_healthy, serving
 from tests.servers.collector import Collector, otlp_collector
-from tests.traffic import Body
-from tondo.examples.flights.replay import turns
+from tests.shop import (
+    FAMILY,
+    PROJECT,
+    Body,
+    prepare_home,
+    request_bodies,
+    write_project,
+)
 
-AUTUMN = datetime.fromisoformat("2013-09-01T04:00:00Z")
-WINTER = datetime.fromisoformat("2013-12-01T05:00:00Z")
-KNOWN_AT = {
-    "departures": "reported_at",
-    "landings": "reported_at",
-    "weather": "published_at",
-    "flights": "departed_at",
-}
-VIEWS = ("carrier_delay", "origin_congestion", "origin_excess", "route_delay", "tail_history",
-         "airport_weather")  # fmt: skip
-TRAIN = ("train", FAMILY, "--job", "--set", "rounds=12", "--set", "baselines=none")
-LOOP = f"""
-import sys
-import tondo
 
-store, (project, folder) = tondo.open(), sys.argv[1:]
-store.apply(project)
-for source in {tuple(KNOWN_AT)}:
-    store.ingest(source, f"{{folder}}/{{source}}.parquet")
-store.train("{FAMILY}", promote=True, rounds=12, baselines="none")
-for view in {VIEWS}:
-    store.materialize(view, "{WINTER.isoformat()}")
-"""
-"""From definitions to a model in production, in one process: each takes seconds to start."""
-_RUNNING = ExitStack()
+class SharedPlatform:
+    """Keeps at most one platform running from test to test."""
+
+    def __init__(self) -> None:
+        self._cleanup = ExitStack()
+        self._installation: Installation | None = None
+        self._is_for_disruptive_tests = False
+        self.has_seen_failure = False
+
+    def reusable(self, body: Body, *, is_disruptive: bool) -> Installation | None:
+        """The running platform, if it is for this kind of test and still works.
+
+        After a disruptive or a failed test, it must become healthy again in time.
+        """
+        installation = self._installation
+        if installation is None or is_disruptive != self._is_for_disruptive_tests:
+            return None
+        if is_disruptive or self.has_seen_failure:
+            try:
+                _wait_until_healthy(installation, body)
+            except WaitTimeout:
+                return None
+        self.has_seen_failure = False
+        return installation
+
+    def start(
+        self, folder: Path, traces_url: str, body: Body, *, is_disruptive: bool
+    ) -> Installation:
+        """Replaces the running platform with a new one for the project in ``folder``."""
+        self.stop()
+        settings = {
+            "TONDO_SERVING_OWN_TIERS": "1",  # the shop is of tier 2
+            "TONDO_HTTP_API": "on",
+            "TONDO_METRICS_PROMETHEUS_URL": f"http://127.0.0.1:{free_port()}",
+            "TONDO_TRACES_URL": traces_url,
+            "TONDO_TRACES_RATE": "0",
+        }
+        empty = self._cleanup.enter_context(installed(folder.parent, **settings))
+        installation = replace(empty, folder=folder)
+        prepare_home(installation)
+        installation.tondo("up")
+        _wait_until_healthy(installation, body)
+        self._installation, self._is_for_disruptive_tests = installation, is_disruptive
+        return installation
+
+    def stop(self) -> None:
+        """Stops the platform, if one is running."""
+        self._installation, self.has_seen_failure = None, False
+        self._cleanup.close()
+
+
+def _wait_until_healthy(installation: Installation, body: Body) -> None:
+    wait_until(lambda: is_healthy(installation, body), RECOVERY_S, "the platform is healthy")
+
+
+_SHARED = SharedPlatform()
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Registers the mark."""
+    config.addinivalue_line("markers", "disruptive: kills, restarts or overloads the platform")
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Runs disruptive tests in a row, so that one platform is enough for them."""
+    items.sort(key=_is_disruptive)
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Has the platform checked before the next test if this one failed."""
+    _SHARED.has_seen_failure |= report.failed
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(nextitem: pytest.Item | None) -> Generator[None]:
-    """Stops the platform after the last of its tests, which run in a row; even idle it is busy."""
+    """Stops the platform unless the next test uses it, so that no other cluster runs beside it."""
     try:
         return (yield)
     finally:
         if "platform" not in getattr(nextitem, "fixturenames", ()):
-            _RUNNING.close()
+            _SHARED.stop()
+
+
+def _is_disruptive(item: pytest.Item) -> bool:
+    return item.get_closest_marker("disruptive") is not None
 
 
 @pytest.fixture(scope="session")
-def autumn(flights_sources: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A quarter of the real flights, so that training is quick: what was known in autumn."""
-    folder = tmp_path_factory.mktemp("autumn")
-    for name, known_at in KNOWN_AT.items():
-        table = pq.read_table(flights_sources / f"{name}.parquet")
-        times = table[known_at]
-        chosen = pc.and_(pc.greater_equal(times, AUTUMN), pc.less(times, WINTER))
-        pq.write_table(table.filter(chosen), folder / f"{name}.parquet")
+def shop_project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The shop's project, of which each platform gets a copy."""
+    folder = tmp_path_factory.mktemp("project") / PROJECT
+    write_project(folder)
     return folder
 
 
 @pytest.fixture(scope="session")
-def bodies(flights_sources: Path) -> Sequence[Body]:
-    """Real questions, all asked at the first moment after what the online store knows."""
-    turned = turns(flights_sources, datetime.fromisoformat("2013-11-29T05:00:00Z"), WINTER)
-    asked = (turn.request.body() for turn in turned if turn.request is not None)
-    return [{**body, "at": WINTER.isoformat()} for body in islice(asked, 200)]
+def bodies(shop_project: Path) -> Sequence[Body]:
+    """Prediction requests for known customers."""
+    return request_bodies(shop_project)
 
 
 @pytest.fixture(scope="session")
 def collector() -> Iterator[Collector]:
-    """Where the platform sends traces of requests that ask for it."""
+    """Receives the traces of requests that ask to be traced."""
     with otlp_collector() as started:
         yield started
+        _SHARED.stop()  # after Ctrl-C, the last test has no teardown
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture
 def platform(
-    autumn: Path, collector: Collector, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Installation]:
-    """A platform that serves version 1 of the flights model; gone afterwards, come what may.
+    request: pytest.FixtureRequest,
+    shop_project: Path,
+    bodies: Sequence[Body],
+    collector: Collector,
+    tmp_path_factory: pytest.TempPathFactory,
+) -> Installation:
+    """A healthy platform that serves version 1; commands run in the shop's project folder.
 
-    Models of the first tier have replicas of their own there; the flights are of the second.
+    The platform of the previous test is reused if it is healthy, and replaced otherwise.
     """
-    folder = tmp_path_factory.mktemp("platform")
-    settings = {
-        "TONDO_SERVING_OWN_TIERS": "1",
-        "TONDO_HTTP_API": "on",
-        "TONDO_METRICS_PROMETHEUS_URL": f"http://127.0.0.1:{free_port()}",
-        "TONDO_TRACES_URL": collector.url,
-        "TONDO_TRACES_RATE": "0",
-    }
-    with _RUNNING:
-        installation = _RUNNING.enter_context(installed(folder, **settings))
-        installation.tondo("up")
-        flights = str(ROOT / "examples" / "flights")
-        done = installation.run(installation.python, "-c", LOOP, flights, str(autumn))
-        assert done.returncode == 0, done.stderr
-        installation.tondo("wait", DEPLOYMENT, "--for", "Steady", "--timeout", "120")
-        yield installation
+    assert not request.node.get_closest_marker("cluster"), "two clusters must not run at once"
+    is_disruptive = _is_disruptive(request.node)
+    if installation := _SHARED.reusable(bodies[0], is_disruptive=is_disruptive):
+        return installation
+    folder = shutil.copytree(shop_project, tmp_path_factory.mktemp("platform") / PROJECT)
+    return _SHARED.start(folder, collector.url, bodies[0], is_disruptive=is_disruptive)
 
 
-@pytest.fixture(scope="session")
-def second(platform: Installation) -> int:
-    """The number of a second version, trained otherwise and not promoted."""
-    return int(platform.data(*TRAIN, "--local", "--set", "seed=7")["version"])
-
-
-@pytest.fixture(scope="session")
-def third(platform: Installation, second: int) -> int:
-    """The number of another version that is not promoted."""
-    return int(platform.data(*TRAIN, "--local", "--set", "seed=11")["version"])
-
-
-@pytest.fixture(scope="session")
+@pytest.fixture
 def served(platform: Installation) -> int:
-    """Version 1, which is champion and served while no test moves the alias."""
+    """Version 1, which is the champion at the start of every test."""
     return 1
 
 
 @pytest.fixture
+def second(platform: Installation) -> int:
+    """A version that is not promoted, and predicts differently."""
+    return 2
+
+
+@pytest.fixture
+def third(platform: Installation) -> int:
+    """A version that no replica has loaded."""
+    return 3
+
+
+@pytest.fixture
 def movable(platform: Installation, served: int) -> Iterator[None]:
-    """For tests that move the alias: it is back on version 1 afterwards, and that is served."""
+    """For tests that move the alias: moves it back, and waits until version 1 is served."""
     yield
-    platform.tondo("models", "promote", f"{FAMILY}:{served}")
-    platform.tondo("wait", DEPLOYMENT, "--for", "Steady", "--timeout", "60")
-    wait_until(lambda: platform.serving() == served, 60, "version 1 is served again")
+    platform.api.promote(f"{FAMILY}:{served}")
+    wait_until(lambda: serving(platform) == served, 60, "version 1 is served again")
+
+
+@pytest.fixture
+def training_job(platform: Installation) -> str:
+    """The id of a training's Ray job, which was stopped right away to save time."""
+    job = f"train-{platform.api.start_training(FAMILY, {})}"
+    with platform.client() as client:
+        client.post(f"/api/jobs/{job}/stop").raise_for_status()
+    return job

@@ -10,10 +10,16 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.installation import Installation, installed, wait_until
-from tests.scenarios.test_app_outages import SOON_S, stopped
+from tests.installation import Installation, assert_eventually, installed, wait_until
+from tests.scenarios.support import (
+    ALERT_S,
+    stopped,
+)
 from tests.servers.fault_proxy import FaultProxy, fault_proxy
 from tests.servers.redis import redis_server
+from tests.shop import (
+    PROJECT,
+)
 from tests.unit.conftest import DEFINITIONS, PROJECT
 
 pytestmark = [
@@ -78,7 +84,7 @@ def test_cache_actors_serve_all_replicas(shop: Installation) -> None:
         def is_shared() -> bool:
             return "cache actor" in {asked(client, f"c{i}")[1] for i in range(40) for _ in "12"}
 
-        wait_until(is_shared, 60, "a replica gets what the other one asked for")
+        assert_eventually(is_shared, 60, "a replica gets what the other one asked for")
         pid = shop.pid(ACTORS[0])
         os.kill(pid, signal.SIGKILL)
         assert {asked(client, f"c{i}")[0] for i in range(40)} == {200}
@@ -89,7 +95,9 @@ def test_a_silent_store_is_told(shop: Installation, proxy: FaultProxy) -> None:
     """On the home page alone, for as long as it is silent."""
     assert stopped(shop) == set()
     proxy.fault = "black hole"
-    found = wait_until(lambda: stopped(shop), SOON_S, "it is on the home page")
+    try:
+        found = wait_until(lambda: stopped(shop), ALERT_S, "it is on the home page")
+    finally:
+        proxy.fault = ""
     assert found == {"Platform/online-store"}
-    proxy.fault = ""
     wait_until(lambda: not stopped(shop), 60, "it answers again")

@@ -9,26 +9,29 @@ from typing import Any
 
 import pytest
 
-from tests.installation import DEPLOYMENT, FAMILY, ROOT, Installation
-from tests.scenarios.conftest import WINTER
-from tests.traffic import Body
+from tests.installation import Installation
+from tests.shop import (
+    DEPLOYMENT,
+    FAMILY,
+    PROJECT,
+    SERVICE,
+    Body,
+    replace_in,
+)
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 
-PROJECT = ROOT / "examples" / "flights"
-VIEW = "carrier_delay"
+VIEW = "buying"
 
 
 @pytest.fixture
 def changed(platform: Installation, tmp_path: Path) -> Iterator[Path]:
-    """The flights project with one feature more in a view; as it was afterwards."""
-    copy = Path(shutil.copytree(PROJECT, tmp_path / "flights"))
-    file = copy / "definitions.py"
-    text, before = file.read_text(), '"trend": ref("delay_mean_3h")'
-    assert before in text
-    file.write_text(text.replace(before, f'"flights_7d": count().over(days(7)), {before}'))
+    """A copy of the project with one more feature in a view. The original is applied afterwards."""
+    copy = shutil.copytree(platform.folder, tmp_path / PROJECT)
+    added = '"orders_7d": f.count().over(f.days(7)), "orders_30d":'
+    replace_in(copy / "definitions.py", '"orders_30d":', added)
     yield copy
-    platform.tondo("apply", str(PROJECT), "--yes")
+    platform.tondo("apply", ".", "--yes")
 
 
 def test_a_deployed_model_keeps_its_features(
@@ -36,19 +39,19 @@ def test_a_deployed_model_keeps_its_features(
 ) -> None:
     """They are renewed beside the new ones, the answers are the same, and the check agrees."""
     before = [explained(platform, body) for body in bodies[:20]]
-    old = platform.data("features", "describe", VIEW)["fingerprint"]
+    old = platform.api.describe(VIEW)["fingerprint"]
     told = platform.tondo("plan", str(changed))
     assert "keeps using the old meaning, which is updated until" in " ".join(told.split())
     platform.tondo("apply", str(changed), "--yes")
-    done = platform.data("features", "materialize", VIEW, "--until", WINTER.isoformat())
-    now = platform.data("features", "describe", VIEW)["fingerprint"]
+    done = platform.data("features", "materialize", VIEW)
+    now = platform.api.describe(VIEW)["fingerprint"]
     assert (done["view"], done["version"]) == (f"{VIEW}@{now}", 1)
     (kept,) = done["kept"]
     assert kept["view"] == f"{VIEW}@{old}"
     assert kept["version"] > 1
     after = [explained(platform, body) for body in bodies[:20]]
     assert [one["predictions"] for one in after] == [one["predictions"] for one in before]
-    assert platform.data("features", "check", "arrival_delay")["mismatches"] == 0
+    assert platform.data("features", "check", SERVICE)["mismatches"] == 0
     assert FAMILY in platform.tondo("why", DEPLOYMENT)
 
 

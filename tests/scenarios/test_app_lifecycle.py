@@ -9,9 +9,12 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.installation import FAMILY, Installation, installed
+from tests.installation import Installation, installed
+from tests.shop import (
+    FAMILY,
+)
 
-pytestmark = pytest.mark.timeout(1200)
+pytestmark = pytest.mark.timeout(600)
 
 
 def test_up_again_is_nothing_to_do(platform: Installation) -> None:
@@ -41,7 +44,7 @@ def test_commands_print_nothing_of_rays(platform: Installation) -> None:
 
 
 @pytest.mark.thorough
-def test_rays_commands_work_as_printed(platform: Installation) -> None:
+def test_rays_commands_work_as_printed(platform: Installation, training_job: str) -> None:
     """With the line that ``up`` prints, in a shell that knows nothing else."""
     printed = platform.run(platform.python, "-m", "tondo", "up").stderr
     (line,) = (text for text in printed.splitlines() if "export RAY_" in text)
@@ -49,7 +52,7 @@ def test_rays_commands_work_as_printed(platform: Installation) -> None:
     shell = Installation(environment, platform.folder)
     for command, shows in {
         "ray status": "Total Usage",
-        "ray job list": "train-",
+        "ray job list": training_job,
         "ray summary actors": "ControlActor",
         "ray memory --stats-only": "object store stats",
         "serve status": "Predictor",
@@ -67,17 +70,16 @@ def test_down_twice_is_nothing_to_do(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_the_same_file_again_is_nothing_to_do(platform: Installation, autumn: Path) -> None:
+def test_the_same_file_again_is_nothing_to_do(platform: Installation) -> None:
     """A file that was ingested before exits 0, says so, and adds no row."""
-    file = str(autumn / "weather.parquet")
-    assert platform.tondo("features", "ingest", "weather", file).startswith("nothing to do: ")
-    assert platform.data("features", "ingest", "weather", file)["rows"] == 0
+    file = "data/returns.csv"
+    assert platform.tondo("features", "ingest", "returns", file).startswith("nothing to do: ")
+    assert platform.data("features", "ingest", "returns", file)["rows"] == 0
 
 
 def test_apply_again_is_nothing_to_do(platform: Installation) -> None:
     """The same project again exits 0 and says so."""
-    (source,) = (row["metadata"]["origin"] for row in platform.data("get", "Project"))
-    assert platform.tondo("apply", source, "--yes").startswith("nothing to do: ")
+    assert platform.tondo("apply", ".", "--yes").startswith("nothing to do: ")
     assert platform.tondo("models", "promote", f"{FAMILY}:1").startswith(("nothing to do: ", "cha"))
 
 

@@ -2,46 +2,35 @@
 
 from __future__ import annotations
 
-import csv
 import os
 import signal
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 
-import httpx
-import orjson
 import pytest
 
-from tests.installation import DEPLOYMENT, FAMILY, Installation, wait_until
-from tests.traffic import Body, Traffic
+from tests.installation import Installation, wait_until
+from tests.scenarios.support import (
+    RECOVERY_S,
+    change_deployment,
+    haproxy_rows,
+    wait_for,
+)
+from tests.shop import (
+    DEPLOYMENT,
+    FAMILY,
+    Body,
+)
+from tests.traffic import Traffic
 
 OWN = f"tondo-own-{FAMILY}"
 SHARED = "tondo"
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1200)]
-
-
-def deploy(platform: Installation, folder: Path, replicas: str) -> None:
-    """Applies the deployment as it is, but with other words about its replicas."""
-    stored = platform.data("get", "Deployment", FAMILY)
-    resource = {
-        "apiVersion": stored["apiVersion"],
-        "kind": "Deployment",
-        "metadata": {"name": FAMILY, "project": stored["metadata"].get("project", "")},
-        "spec": {**stored["spec"], "replicas": replicas},
-    }
-    file = folder / "deployment.yaml"
-    file.write_bytes(orjson.dumps(resource))
-    platform.tondo("apply", str(file), "--yes")
+pytestmark = [pytest.mark.thorough, pytest.mark.disruptive, pytest.mark.timeout(600)]
 
 
 def asked(platform: Installation, application: str) -> int:
     """How many requests HAProxy has led to an application's replicas since it knows them all."""
-    port = platform.port("TONDO_SERVING_HAPROXY_STATS_PORT")
-    page = httpx.get(f"http://127.0.0.1:{port}/stats;csv", timeout=30, trust_env=False).text
-    rows = csv.DictReader(page.removeprefix("# ").splitlines())
-    found = [row for row in rows if row["svname"].startswith(f"SERVE_REPLICA_{application}-Pred")]
-    return sum(int(row["stot"]) for row in found)
+    return sum(int(row["stot"]) for row in haproxy_rows(platform, application))
 
 
 def led_to(platform: Installation, traffic: Traffic, application: str) -> None:
@@ -56,23 +45,23 @@ def led_to(platform: Installation, traffic: Traffic, application: str) -> None:
 
 
 @pytest.fixture
-def shared_again(platform: Installation, served: int, tmp_path: Path) -> Iterator[None]:
+def shared_again(platform: Installation, served: int) -> Iterator[None]:
     """For tests that give the model replicas of its own: whatever came of it, they are gone."""
     yield
-    deploy(platform, tmp_path, "shared")
+    change_deployment(platform, replicas="shared")
     wait_until(lambda: not platform.pids(f"ServeReplica:{OWN}:Predictor"), 60, "they are gone")
 
 
 @pytest.mark.release
 def test_a_model_gets_own_replicas_and_gives_them_back(
-    platform: Installation, shared_again: None, bodies: Sequence[Body], tmp_path: Path
+    platform: Installation, shared_again: None, bodies: Sequence[Body]
 ) -> None:
     """No request fails on the way there and back, when they die, and when they are replaced."""
     with Traffic(platform, bodies, connections=6, pause_s=0.01) as traffic:
-        deploy(platform, tmp_path, "own")
-        platform.tondo("wait", DEPLOYMENT, "--for", "Apart", "--timeout", "240")
+        change_deployment(platform, replicas="own")
+        wait_for(platform, DEPLOYMENT, "Apart", RECOVERY_S)
         led_to(platform, traffic, OWN)
-        rows = {row["process"]: row["running"] for row in platform.data("status")}
+        rows = {row["process"]: row["running"] for row in platform.api.status()}
         assert rows[f"predictor replicas, {FAMILY}"] == "2"
         assert traffic.failures == {}, "on the way there"
         for pid in platform.pids(f"ServeReplica:{OWN}:Predictor"):
@@ -82,11 +71,11 @@ def test_a_model_gets_own_replicas_and_gives_them_back(
         assert traffic.failures == {}, "when they died"
         before = platform.pids(f"ServeReplica:{OWN}:Predictor")
         platform.tondo("restart")
-        platform.tondo("wait", DEPLOYMENT, "--for", "Apart", "--timeout", "240")
+        wait_for(platform, DEPLOYMENT, "Apart", RECOVERY_S)
         led_to(platform, traffic, OWN)
         assert not platform.pids(f"ServeReplica:{OWN}:Predictor") & before
         assert traffic.failures == {}, "when they were replaced"
-        deploy(platform, tmp_path, "shared")
+        change_deployment(platform, replicas="shared")
         led_to(platform, traffic, SHARED)
         traffic.goes_on(200)
     assert traffic.failures == {}
@@ -99,11 +88,10 @@ def test_own_replicas_follow_the_alias(
     movable: None,
     shared_again: None,
     bodies: Sequence[Body],
-    tmp_path: Path,
 ) -> None:
     """A new version reaches them as it does the others, over /v2 as well."""
-    deploy(platform, tmp_path, "own")
-    platform.tondo("wait", DEPLOYMENT, "--for", "Apart", "--timeout", "240")
+    change_deployment(platform, replicas="own")
+    wait_for(platform, DEPLOYMENT, "Apart", RECOVERY_S)
     with Traffic(platform, bodies) as traffic:
         led_to(platform, traffic, OWN)
         platform.tondo("models", "promote", f"{FAMILY}:{second}")

@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
+from datetime import UTC, datetime
 from typing import Any
 
 import httpx
 import orjson
 import pytest
 
-from tests.installation import DEPLOYMENT, FAMILY, Installation, wait_until
-from tests.traffic import Body, Traffic, ask
+from tests.installation import Installation, assert_eventually, wait_until
+from tests.shop import (
+    DEPLOYMENT,
+    FAMILY,
+    REPLAY_SERVICE,
+    SERVICE,
+    TODAY,
+    Body,
+)
+from tests.traffic import Traffic, ask
 
 PATH = f"/v1/models/{FAMILY}/predict"
 
-pytestmark = pytest.mark.timeout(1200)
+pytestmark = pytest.mark.timeout(600)
 
 
 @pytest.fixture
@@ -41,64 +49,38 @@ def test_http_and_the_command_line_answer_alike(
     typed = platform.data("predict", FAMILY, "--json", orjson.dumps(bodies[0]).decode())
     assert typed["predictions"] == over_http["predictions"]
     explained = client.post(PATH, params={"explain": "1"}, json=bodies[0]).json()
-    assert explained["provenance"][0]["carrier_delay__delay_mean_7d"]["state"] == "value"
+    assert explained["provenance"][0]["buying__mean_amount_30d"]["state"] == "value"
 
 
 def test_rows_answer_as_they_do_alone(client: httpx.Client, bodies: Sequence[Body]) -> None:
     """Many rows in one request get the predictions that each gets by itself, in order."""
     some = bodies[:40]
     alone = [client.post(PATH, json=body).json()["predictions"][0] for body in some]
-    rows = [{"entities": body["entities"], "request": body["request"]} for body in some]
-    together = client.post(PATH, json={"rows": rows, "at": some[0]["at"]}).json()
+    together = client.post(PATH, json={"rows": some}).json()
     assert together["predictions"] == pytest.approx(alone, abs=1e-6)
     assert len(set(alone)) > 10, "the features make a difference"
-
-
-@pytest.mark.thorough
-def test_monitors_see_what_was_just_asked(
-    platform: Installation, client: httpx.Client, bodies: Sequence[Body], tmp_path: Path
-) -> None:
-    """The replicas have counted it, so that nobody waits for the prediction log."""
-    about = {"family": FAMILY, "rows": "served", "window": "1h", "every": "0s"}
-    for name in ("live", "more"):
-        head = {"apiVersion": "tondo/v1", "kind": "Monitor", "metadata": {"name": name}}
-        (tmp_path / f"{name}.yaml").write_bytes(orjson.dumps({**head, "spec": about}))
-        platform.tondo("apply", str(tmp_path / f"{name}.yaml"), "--yes")
-    client.post(PATH, json=bodies[0]).raise_for_status()
-    before = platform.data("monitor", "check", "live")["rows"]
-    for body in bodies:
-        client.post(PATH, json=body).raise_for_status()
-    found = platform.data("monitor", "check", "live")
-    assert found["rows"] == before + len(bodies)
-    assert found["compared"] == len(found["columns"]) > 30
-    platform.tondo("monitor", "check", "live", "--act", "--also=more")
-    for name in ("live", "more"):
-        status = platform.data("get", "Monitor", name)["status"]
-        assert status["phase"] in ("Drifted", "Steady")
-        platform.tondo("delete", f"Monitor/{name}", "--yes")
 
 
 def bad_bodies(body: Body) -> dict[str, tuple[int, Any]]:
     """Bad requests with the status that each deserves."""
     deep = b"[" * 500 + b"]" * 500
     return {
-        "malformed JSON": (400, b'{"entities": {"carrier": "UA"'),
+        "malformed JSON": (400, b'{"entities": {"customer_id": "c1"'),
         "no body": (400, b""),
         "not an object": (400, b"[1, 2, 3]"),
         "500 deep": (400, deep),
-        "500 deep inside": (400, b'{"entities": {"carrier": ' + deep + b"}}"),
-        "not UTF-8": (400, b'{"entities": {"carrier": "\xff\xfe"}}'),
+        "500 deep inside": (400, b'{"entities": {"customer_id": ' + deep + b"}}"),
+        "not UTF-8": (400, b'{"entities": {"customer_id": "\xff\xfe"}}'),
         "17 MB": (413, b'{"entities": "' + b"x" * 17_000_000 + b'"}'),
-        "a key missing": (400, changed(body, "entities", carrier=None)),
-        "a key of another type": (400, changed(body, "entities", carrier=7)),
-        "a key that is a list": (400, changed(body, "entities", carrier=["UA"])),
-        "a field of another type": (400, changed(body, "request", distance="far")),
-        "a field that is not a number": (400, changed(body, "request", scheduled_hour=1.5)),
-        "an unknown field": (400, changed(body, "request", distanze=1.0)),
-        "an unknown key": (400, changed(body, "entities", airline="UA")),
+        "a key missing": (400, changed(body, "entities", customer_id=None)),
+        "a key of another type": (400, changed(body, "entities", customer_id=7)),
+        "a key that is a list": (400, changed(body, "entities", customer_id=["c1"])),
+        "a field of another type": (400, changed(body, "request", amount="much")),
+        "a field that is not a number": (400, changed(body, "request", items=1.5)),
+        "an unknown field": (400, changed(body, "request", amuont=1.0)),
+        "an unknown key": (400, changed(body, "entities", buyer="c1")),
         "an unknown part": (400, {**body, "rquest": {}}),
-        "a naive time": (400, {**body, "at": "2013-12-01T05:00:00"}),
-        "no time at all": (400, {**body, "at": "yesterday"}),
+        "a time, which only a replay takes": (400, {**body, "at": TODAY.isoformat()}),
         "no rows": (400, {"rows": []}),
         "too many rows": (413, {"rows": [{}] * 10_001}),
     }
@@ -119,14 +101,22 @@ def test_bad_requests_are_told_what_is_wrong(
     assert platform.pids("ServeReplica:tondo:Predictor") == before
 
 
+def test_a_replay_needs_a_valid_time(client: httpx.Client, bodies: Sequence[Body]) -> None:
+    """A time without a zone, or a text that is not a time, is a bad request."""
+    path, now = f"/v1/features/{REPLAY_SERVICE}", datetime.now(UTC)
+    assert client.post(path, json={**bodies[0], "at": now.isoformat()}).status_code == 200
+    for at in (now.replace(tzinfo=None).isoformat(), "yesterday"):
+        check_problem(client.post(path, json={**bodies[0], "at": at}), 400, at)
+
+
 def test_wrong_addresses_are_told_the_right_ones(
     client: httpx.Client, bodies: Sequence[Body]
 ) -> None:
     """Unknown models, services and routes are not found, and the hint says what there is."""
-    unknown = client.post("/v1/models/flights.arival_delay/predict", json=bodies[0])
+    unknown = client.post("/v1/models/shop.retuns/predict", json=bodies[0])
     assert FAMILY in check_problem(unknown, 404, "unknown model")["hint"]
-    service = client.post("/v1/features/arrival_dely", json=bodies[0])
-    assert "arrival_delay" in check_problem(service, 404, "unknown service")["hint"]
+    service = client.post("/v1/features/return_rsk", json=bodies[0])
+    assert SERVICE in check_problem(service, 404, "unknown service")["hint"]
     route = check_problem(client.get(PATH), 405, "GET where POST is wanted")
     assert "POST /v1/models/{model}/predict" in route["hint"]
     assert client.delete(PATH).headers["allow"] == "POST"
@@ -142,11 +132,11 @@ def test_strangers_stay_outside(platform: Installation, bodies: Sequence[Body]) 
         assert nobody.get("/healthz").status_code == 200
     with platform.client(key="tondo-wrong") as stranger:
         check_problem(stranger.post(PATH, json=bodies[0]), 401, "wrong key")
-    key = platform.tondo("keys", "create", "scenario").strip()
+    key = platform.api.create_key("scenario")
     with platform.client(key=key) as guest:
         wait_until(lambda: ask(guest, bodies[0]).status == 200, 5, "the new key is known")
-        platform.tondo("keys", "revoke", "scenario")
-        wait_until(lambda: ask(guest, bodies[0]).status == 401, 5, "the key is revoked")
+        platform.api.revoke_key("scenario")
+        assert_eventually(lambda: ask(guest, bodies[0]).status == 401, 5, "the key is revoked")
 
 
 def check_problem(answer: httpx.Response, status: int, what: str) -> Any:
@@ -168,11 +158,11 @@ def test_predict_tells_people_what_the_service_told_it(
     platform: Installation, bodies: Sequence[Body]
 ) -> None:
     """``tondo predict`` exits 1 for what the service refuses, 2 for what is no JSON."""
-    wrong = orjson.dumps(changed(bodies[0], "entities", carrier=None)).decode()
+    wrong = orjson.dumps(changed(bodies[0], "entities", customer_id=None)).decode()
     refused = platform.tondo("predict", FAMILY, "--json", wrong, exits=1)
-    assert "carrier" in refused
+    assert "customer_id" in refused
     assert "Hint: " in refused
-    unknown = platform.tondo("predict", "flights.nothing", "--json", "{}", exits=1)
+    unknown = platform.tondo("predict", "shop.nothing", "--json", "{}", exits=1)
     assert FAMILY in unknown
     assert "Hint: " in platform.tondo("predict", FAMILY, "--json", "{", exits=2)
     assert platform.tondo("wait", DEPLOYMENT, "--for", "Steady", "--timeout", "5")

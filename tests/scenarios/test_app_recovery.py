@@ -2,74 +2,54 @@
 
 from __future__ import annotations
 
-import csv
-import os
-import signal
 import subprocess
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
 import httpx
-import psutil
 import pytest
 
-from tests.installation import DEPLOYMENT, FAMILY, REPLICA, Installation, wait_until
-from tests.traffic import Body, Traffic, streamed
+from tests.installation import REPLICA, Installation, assert_eventually, wait_until
+from tests.scenarios.support import (
+    CONTROL,
+    RECOVERY_S,
+    apply,
+    both_replicas_are_up,
+    comes_back,
+    kill,
+    running,
+    wait_for,
+)
+from tests.shop import (
+    DEPLOYMENT,
+    EVENTS_PATH,
+    FAMILY,
+    FEATURES,
+    SERVICE,
+    STREAM_WORKER,
+    Body,
+    order,
+    orders_in_lake,
+    orders_in_log,
+    stream_orders,
+)
+from tests.traffic import Pushing, Traffic
 
-PATIENCE = 240
-"""What is quick on a machine with time for it may take minutes beside other tests."""
-WRITER, CONTROL, LANDINGS = "tondo:predictions", "tondo:control", "tondo:stream:landings:0"
+WRITER, APPENDER = "tondo:predictions", "tondo:events"
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1200)]
-
-
-def kill(pid: int) -> None:
-    """Ends a process as a power cut would, and sees it gone."""
-    process = psutil.Process(pid)
-    os.kill(pid, signal.SIGKILL)
-    wait_until(lambda: not process.is_running() or is_zombie(process), PATIENCE, f"{pid} is dead")
-
-
-def is_zombie(process: psutil.Process) -> bool:
-    """Whether it only waits to be reaped."""
-    try:
-        return process.status() == psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return True
-
-
-def comes_back(platform: Installation, name: str, dead: int) -> int:
-    """Waits for an actor's next process."""
-    pids = wait_until(lambda: platform.pids(name) - {dead}, PATIENCE, f"{name} is back")
-    return int(pids.pop())
-
-
-def running(platform: Installation) -> dict[str, tuple[str, str]]:
-    """What ``tondo status`` says: desired and running, by process."""
-    rows = platform.data("status")
-    return {row["process"]: (row["desired"], row["running"]) for row in rows}
+pytestmark = [pytest.mark.thorough, pytest.mark.disruptive, pytest.mark.timeout(600)]
 
 
 def two_replicas(platform: Installation, without: int) -> set[int]:
     """Waits for two replicas, none of which is that process, that HAProxy has found healthy."""
     found: set[int] = wait_until(
         lambda: p if len(p := platform.pids(REPLICA) - {without}) == 2 else None,
-        PATIENCE,
+        RECOVERY_S,
         "two replicas",
     )
-    wait_until(lambda: healthy(platform) == ["UP", "UP"], PATIENCE, "HAProxy finds both healthy")
+    wait_until(lambda: both_replicas_are_up(platform), RECOVERY_S, "HAProxy finds both healthy")
     return found
-
-
-def healthy(platform: Installation) -> list[str]:
-    """What HAProxy's own page says of each replica; ``UP 1/2`` is one that has just failed."""
-    port = platform.port("TONDO_SERVING_HAPROXY_STATS_PORT")
-    page = httpx.get(f"http://127.0.0.1:{port}/stats;csv", timeout=30, trust_env=False).text
-    rows = csv.DictReader(page.removeprefix("# ").splitlines())
-    return [
-        row["status"] for row in rows if row["svname"].startswith("SERVE_REPLICA_tondo-Predictor")
-    ]
 
 
 def test_a_killed_replica_fails_no_request(
@@ -87,8 +67,8 @@ def test_a_killed_replica_fails_no_request(
     assert traffic.failures == {}
     assert traffic.versions == {served}
     wait_until(
-        lambda: running(platform)["predictor replicas"] == ("2", "2"),
-        PATIENCE,
+        lambda: running(platform).get("predictor replicas") == ("2", "2"),
+        RECOVERY_S,
         "status says two of two",
     )
 
@@ -101,16 +81,15 @@ def test_a_restart_replaces_all_processes_and_fails_no_request(
     platform: Installation, served: int, bodies: Sequence[Body], how: str
 ) -> None:
     """Only Ray keeps running. An erasure ends with a restart; one that was killed is repeated."""
-    names = (REPLICA, CONTROL, WRITER, LANDINGS)
+    names = (REPLICA, CONTROL, WRITER, STREAM_WORKER)
     before = {name: platform.pids(name) for name in names}
-    tail = str(bodies[-1]["entities"]["tailnum"])
-    others = [body for body in bodies if body["entities"]["tailnum"] != tail]
+    *others, erased = bodies
     with Traffic(platform, others, connections=6, pause_s=0.01) as traffic:
         traffic.goes_on(200)
         if how == "again":
             kill_a_restart(platform, before[CONTROL])
         if how == "erase":
-            erase(platform, tail)
+            erase(platform, erased["entities"]["customer_id"])
         else:
             assert "restarted" in platform.tondo("restart")
         traffic.goes_on(300)
@@ -118,7 +97,7 @@ def test_a_restart_replaces_all_processes_and_fails_no_request(
             count = len(before[name])
             wait_until(
                 lambda name=name, count=count: len(platform.pids(name) - before[name]) == count,
-                PATIENCE,
+                RECOVERY_S,
                 f"{name} is new",
             )
         two_replicas(platform, without=0)
@@ -128,15 +107,13 @@ def test_a_restart_replaces_all_processes_and_fails_no_request(
     assert not set().union(*before.values()) & set().union(*map(platform.pids, names))
 
 
-def erase(platform: Installation, tail: str) -> None:
-    """Erases an aeroplane, and sees that nothing is known of it."""
-    key = f"tailnum={tail}"
-    known = platform.data("features", "get", "tail_history:*", "--key", key)["values"]
-    assert any(value is not None for value in known.values())
-    proof = platform.data("features", "erase", "tail", "--key", key, "--yes")
+def erase(platform: Installation, customer: str) -> None:
+    """Erases a customer, and checks that no feature values are left."""
+    key = {"customer_id": customer}
+    assert all(platform.api.get("buying:*", key)["values"].values())
+    proof = platform.data("features", "erase", "customer", f"--key=customer_id={customer}", "--yes")
     assert (proof["complete"], proof["left"], proof["rows"] > 0) == (True, [], True)
-    gone = platform.data("features", "get", "tail_history:*", "--key", key)["values"]
-    assert not any(gone.values())
+    assert not any(platform.api.get("buying:*", key)["values"].values())
 
 
 def kill_a_restart(platform: Installation, control: set[int]) -> None:
@@ -146,7 +123,12 @@ def kill_a_restart(platform: Installation, control: set[int]) -> None:
         cwd=platform.folder,
         env=dict(platform.environment),
     ) as restart:
-        wait_until(lambda: not platform.pids(CONTROL) & control, PATIENCE, "it has begun")
+        wait_until(
+            lambda: not platform.pids(CONTROL) & control,
+            RECOVERY_S,
+            "it has begun",
+            max_pause_s=0.2,
+        )
         restart.kill()
 
 
@@ -160,10 +142,12 @@ def test_a_killed_control_loop_comes_back_and_goes_on(
         traffic.goes_on(200)
         comes_back(platform, CONTROL, dead)
         wait_until(
-            lambda: running(platform)[CONTROL] == ("up", "up"), PATIENCE, "status says it is up"
+            lambda: running(platform).get(CONTROL) == ("up", "up"),
+            RECOVERY_S,
+            "status says it is up",
         )
         assert running(platform)[DEPLOYMENT] == (f"{FAMILY}@champion", f"version {served}")
-        platform.tondo("models", "promote", f"{FAMILY}:{second}")
+        platform.api.promote(f"{FAMILY}:{second}")
         traffic.answered_by(second)
     assert traffic.failures == {}
     assert traffic.versions == {served, second}
@@ -171,29 +155,30 @@ def test_a_killed_control_loop_comes_back_and_goes_on(
 
 @pytest.mark.release
 def test_a_rule_trains_once_although_the_loop_is_killed(
-    platform: Installation, second: int, tmp_path: Path
+    platform: Installation, second: int
 ) -> None:
     """Its decision is on record before the job starts: the next loop finishes it, and no more."""
-    rule = tmp_path / "rule.yaml"
-    rule.write_text(
-        "apiVersion: tondo/v1\nkind: Rule\nmetadata: {name: again}\n"
-        f"spec: {{given: {FAMILY}, when: labelled, then: retrain, cool_down: 0s}}\n"
-    )
-    platform.tondo("apply", str(rule), "--yes")
-    platform.tondo("wait", "Rule/again", "--for", "Watching", "--timeout", "60")
+    spec = {"given": FAMILY, "when": "labelled", "then": "retrain", "cool_down": "0s"}
+    apply(platform, "Rule", "again", spec)
+    wait_for(platform, "Rule/again", "Watching")
     dead = platform.pid(CONTROL)
-    platform.tondo("models", "label", f"{FAMILY}:{second}", "again=yes")
-    wait_until(lambda: platform.data("audit", "--actor", "Rule/again"), PATIENCE, "it has decided")
+    platform.api.label(f"{FAMILY}:{second}", again="yes")
+    wait_until(
+        lambda: platform.api.audit(actor="Rule/again"),
+        RECOVERY_S,
+        "it has decided",
+        max_pause_s=0.2,
+    )
     kill(dead)
     comes_back(platform, CONTROL, dead)
 
     def begun() -> list[str]:
-        runs = platform.data("runs", "list", FAMILY)
+        runs = platform.api.runs(FAMILY)
         return [run["run"] for run in runs if run["why"].startswith("Rule/again")]
 
-    (run,) = wait_until(begun, PATIENCE, "its training has begun")
-    platform.tondo("runs", "cancel", run)
-    platform.tondo("delete", "Rule/again", "--yes")
+    (run,) = wait_until(begun, RECOVERY_S, "its training has begun")
+    platform.api.cancel_run(run)
+    platform.api.delete("Rule", "again")
     assert begun() == [run]
 
 
@@ -223,48 +208,89 @@ def test_a_killed_prediction_writer_loses_nothing(
         for _ in range(2):
             dead = comes_back(platform, WRITER, dead)
             wait_until(
-                lambda: list(notes.glob("*/batch.json")), PATIENCE, "a commit is in progress"
+                lambda: list(notes.glob("*/batch.json")),
+                RECOVERY_S,
+                "a commit is in progress",
+                max_pause_s=0.05,
             )
             kill(dead)
             traffic.goes_on(100)
     comes_back(platform, WRITER, dead)
     assert traffic.failures == {}
-    checked = platform.data("features", "check", "arrival_delay")
+    checked = platform.data("features", "check", SERVICE)
     assert checked["mismatches"] == 0
     assert checked["rows"] >= len(traffic.answers)
-    assert checked["values"] > 10 * checked["rows"]
+    assert checked["values"] == FEATURES * checked["rows"]
     answered = {answer.request_id for answer in traffic.answers}
     assert logged(platform.home, answered) == Counter(answered)
 
 
-def online(platform: Installation) -> int:
-    """How many landings of the last three hours the online store has of that airline."""
-    keys = {"carrier": "ZZ", "origin": "JFK", "dest": "LAX", "tailnum": "N0ZZ"}
-    fields = {"distance": 2475, "scheduled_minutes": 330, "scheduled_hour": 9}
-    given = [f"--key={name}={value}" for name, value in keys.items()]
-    given += [f"--request={name}={value}" for name, value in fields.items()]
-    told = platform.data(
-        "features", "get", "arrival_delay", *given, "--request=scheduled_weekday=1"
-    )
-    return int(told["values"]["carrier_delay__flights_3h"])
+def orders_online(platform: Installation, customer: str) -> int:
+    """The number of a customer's orders according to the online store."""
+    values = platform.api.get("buying:orders_30d", {"customer_id": customer})["values"]
+    return int(values["buying__orders_30d"])
 
 
 def test_a_killed_stream_worker_counts_every_event_once(
     platform: Installation, served: int
 ) -> None:
     """Events from before its death and from meanwhile: all online, each once in the lake."""
-    from tondo.features.offline.iceberg import IcebergLake
-
-    total, dead = 0, platform.pid(LANDINGS)
+    total, dead = 0, platform.pid(STREAM_WORKER)
     for _ in range(2):
-        streamed(platform, carrier="ZZ", first=total, count=100)
+        assert stream_orders(platform, "ZZ", range(total, total + 100)) == 100
         kill(dead)
-        streamed(platform, carrier="ZZ", first=total + 100, count=50)
+        assert stream_orders(platform, "ZZ", range(total + 100, total + 150)) == 50
         total += 150
-        dead = comes_back(platform, LANDINGS, dead)
-    wait_until(lambda: online(platform) == total, PATIENCE, f"{total} events are online")
-    platform.tondo("features", "check", "arrival_delay")
-    ids = IcebergLake(platform.home / "lake").scan("lake.landings", columns=["flight_id"])[0]
-    seen = Counter(i for i in ids.to_pylist() if i.startswith("ZZ-"))
-    assert seen == Counter(f"ZZ-{number}" for number in range(total))
-    assert running(platform)[LANDINGS] == ("up", "up")
+        dead = comes_back(platform, STREAM_WORKER, dead)
+    assert_eventually(
+        lambda: orders_online(platform, "ZZ") == total, RECOVERY_S, f"{total} events are online"
+    )
+    platform.tondo("features", "check", SERVICE)
+    assert orders_in_lake(platform, "ZZ") == Counter(f"ZZ-{number}" for number in range(total))
+    assert running(platform)[STREAM_WORKER] == ("up", "up")
+
+
+def test_an_acknowledged_event_is_there_once(platform: Installation) -> None:
+    """The appender, the stream's worker and a replica die in turn while events are pushed.
+
+    Nothing repeats an event by itself; one that was not acknowledged may be sent again.
+    """
+    with Pushing(platform, "QP") as pushing:
+        pushing.goes_on()
+        for named in (APPENDER, STREAM_WORKER):
+            dead = platform.pid(named)
+            kill(dead)
+            comes_back(platform, named, dead)
+            pushing.goes_on()
+        kill(min(platform.pids(REPLICA)))
+        pushing.goes_on()
+    log, stands = orders_in_log(platform, "QP"), pushing.acknowledged
+    assert max(log.values()) == 1
+    assert stands <= log.keys() <= pushing.statuses.keys()
+    left = [order("QP", int(name[3:])) for name in pushing.statuses.keys() - stands]
+    with platform.client() as client:
+        if left:
+            wait_until(
+                lambda: client.post(EVENTS_PATH, json={"events": left}).is_success, 60, "sent again"
+            )
+    stream_orders(platform, "QR", range(1))  # returns when all before it has landed
+    assert orders_in_lake(platform, "QP") == Counter(pushing.statuses.keys())
+    wait_until(lambda: len(platform.pids(REPLICA)) == 2, RECOVERY_S, "two replicas")
+    assert running(platform)[APPENDER] == ("up", "up")
+
+
+def test_a_leaked_operator_key_is_replaced(platform: Installation, bodies: Sequence[Body]) -> None:
+    """Without a restart; the old one is refused at once, and the new one gets predictions."""
+    leaked = platform.key
+    platform.tondo("keys", "revoke", "operator")
+    platform.tondo("up")
+    assert platform.key != leaked
+    path = f"/v1/models/{FAMILY}/predict"
+    with platform.client(leaked) as old, platform.client() as new:
+        asked = {"url": path, "json": bodies[0]}
+
+        def all_answer(client: httpx.Client, status: int) -> bool:
+            return all(client.post(**asked).status_code == status for _ in range(20))
+
+        assert_eventually(lambda: all_answer(old, 401), 10, "every replica refuses the old key")
+        wait_until(lambda: all_answer(new, 200), 10, "every replica accepts the new one")

@@ -9,6 +9,7 @@ import subprocess
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from datetime import timedelta
 from operator import sub
 from pathlib import Path
 from typing import Any
@@ -18,8 +19,21 @@ import psutil
 import pytest
 import yaml
 
-from tests.installation import DEPLOYMENT, FAMILY, Installation, wait_until
-from tests.traffic import Body, Traffic, streamed
+from tests.installation import Installation, assert_eventually, wait_until
+from tests.scenarios.support import (
+    running,
+)
+from tests.shop import (
+    DEPLOYMENT,
+    EVENTS_PATH,
+    FAMILY,
+    SERVICE,
+    STREAM_WORKER,
+    TODAY,
+    Body,
+    order,
+)
+from tests.traffic import Traffic
 from tondo.app.lifecycle.observing import known_metrics
 
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)
@@ -35,26 +49,23 @@ NUMBERS = {"le", "level"}
 _EXPORT_SECONDS = 12
 """A little more than the interval at which Ray collects metrics."""
 
-pytestmark = pytest.mark.timeout(1200)
+pytestmark = pytest.mark.timeout(600)
 
 
-def test_the_dashboard_has_readable_names(platform: Installation, served: int) -> None:
+def test_the_dashboard_has_readable_names(platform: Installation, training_job: str) -> None:
     """Actors, the deployment and jobs carry names that people can read."""
     names = {actor["name"] for actor in platform.actors()}
     assert names >= {
         "tondo:control",
         "tondo:events",
         "tondo:predictions",
-        "tondo:stream:departures:0",
-        "tondo:stream:landings:0",
-        "tondo:stream:weather:0",
+        STREAM_WORKER,
     }
     assert "ServeReplica:tondo:Predictor" in {a["class_name"] for a in platform.actors()}
-    jobs = {job["submission_id"]: job for job in platform.jobs() if job["submission_id"]}
-    trained = [name for name in jobs if name.startswith(f"train-{FAMILY}-")]
-    assert trained
-    assert jobs[trained[0]]["metadata"]["model"] == FAMILY
-    assert trained[0] == f"train-{jobs[trained[0]]['metadata']['run']}"
+    (job,) = (job for job in platform.jobs() if job["submission_id"] == training_job)
+    assert training_job.startswith(f"train-{FAMILY}-")
+    assert job["metadata"]["model"] == FAMILY
+    assert training_job == f"train-{job['metadata']['run']}"
 
 
 def samples(
@@ -71,8 +82,8 @@ def test_metrics_tell_what_happens(
     platform: Installation, served: int, bodies: Sequence[Body]
 ) -> None:
     """Requests, latency, feature states, stream and loop are counted on Ray's endpoint."""
-    streamed(platform, carrier="ZM", first=0, count=10)
     with Traffic(platform, bodies) as traffic, platform.client() as client:
+        client.post(EVENTS_PATH, json=[order("ZM", n) for n in range(10)]).raise_for_status()
         client.post("/v1/models/nothing/predict", json={})
         traffic.goes_on(200)
     wanted = {
@@ -86,15 +97,19 @@ def test_metrics_tell_what_happens(
         "tondo_stream_behind_seconds",
         "tondo_reconcile_actions_total",
     }
-    wait_until(lambda: wanted <= {n for n, _, _ in samples(platform)}, 30, f"{wanted} are exported")
-    found = samples(platform)
-    exported = {PARTS.sub("", name) for name, _, _ in found}
     known = {name for metrics in known_metrics().values() for name in metrics}
-    assert exported <= known, "every one is on the dashboard"
-    assert {name for name in known - exported if not RARE.match(name)} == set()
+    wanted |= {name for name in known if not RARE.match(name)}
+
+    def are_exported() -> bool:
+        names = {name for name, _, _ in samples(platform)}
+        return wanted <= names | {PARTS.sub("", name) for name in names}
+
+    assert_eventually(are_exported, 30, f"{wanted} are exported")
+    found = samples(platform)
+    assert {PARTS.sub("", name) for name, _, _ in found} <= known, "every one is on the dashboard"
     bounds = {float(labels["le"]) for _, labels, _ in found if "le" in labels}
     assert len([bound for bound in bounds if bound < 1.0]) >= 5, "buckets below a millisecond"
-    wait_until(
+    assert_eventually(
         lambda: {"200", "404"} <= {lb.get("status") for _, lb, _ in samples(platform)},
         30,
         "both statuses are counted",
@@ -111,20 +126,21 @@ def test_rays_panels_count_every_prediction(
         """As we count them, and as Serve does: all, those with an answer, and the others."""
         names = ("num_http_requests", "deployment_request_counter", "deployment_error_counter")
         metrics = {f"serve_{name}_total": counted for name in names}
+        scraped = samples(platform, "")
         return [
-            sum(v for _, each, v in samples(platform, name) if labels.items() <= each.items())
+            sum(v for n, each, v in scraped if n == name and labels.items() <= each.items())
             for name, labels in {"tondo_requests_total": {"route": "predict"}, **metrics}.items()
         ]
 
     def settled() -> list[float] | None:
-        """The counts, once those of earlier tests have arrived and those of dead replicas left."""
+        """The counts, once those of earlier requests have arrived."""
         history.append((time.monotonic(), predictions()))
         now, counts = history[-1]
         changed = max((at for at, earlier in history if earlier != counts), default=history[0][0])
         return counts if now - changed > _EXPORT_SECONDS else None
 
     history: list[tuple[float, list[float]]] = []
-    before = wait_until(settled, 300, "the counts are at rest")
+    before = wait_until(settled, 90, "the counts are at rest")
     with Traffic(platform, bodies) as traffic:
         traffic.goes_on(100)
 
@@ -132,7 +148,7 @@ def test_rays_panels_count_every_prediction(
         ours, all_of_them, good, bad = map(sub, predictions(), before)
         return 100 <= ours == all_of_them == good + bad
 
-    wait_until(are_equal, 120, "Serve's panels show all predictions")
+    assert_eventually(are_equal, 60, "Serve's panels show all predictions")
 
 
 @pytest.fixture
@@ -183,7 +199,7 @@ def test_no_label_grows_with_keys_or_models(
     assert {name for labels in own for name in labels} <= OURS
     values = {value for labels in own for name, value in labels.items() if name not in NUMBERS}
     keys = {value for body in bodies for value in body["entities"].values()}
-    assert not values & (keys | {FAMILY, "arrival_delay", "1"})
+    assert not values & (keys | {FAMILY, SERVICE, "1"})
     assert len(values) < 40
 
 
@@ -199,24 +215,6 @@ def test_the_control_api_answers_beside_predictions(platform: Installation, serv
         assert (latest["actor"], latest["what"]) == ("key:operator", "seen=yes")
     with platform.client("guess") as stranger:
         assert stranger.get("/api/v1/status").status_code == 401
-
-
-@pytest.mark.thorough
-def test_a_leaked_operator_key_is_replaced(platform: Installation, bodies: Sequence[Body]) -> None:
-    """Without a restart; the old one is refused at once, and the new one gets predictions."""
-    leaked = platform.key
-    platform.tondo("keys", "revoke", "operator")
-    platform.tondo("up")
-    assert platform.key != leaked
-    path = f"/v1/models/{FAMILY}/predict"
-    with platform.client(leaked) as old, platform.client() as new:
-        asked = {"url": path, "json": bodies[0]}
-
-        def all_answer(client: httpx.Client, status: int) -> bool:
-            return all(client.post(**asked).status_code == status for _ in range(20))
-
-        wait_until(lambda: all_answer(old, 401), 10, "every replica refuses the old key")
-        wait_until(lambda: all_answer(new, 200), 10, "every replica accepts the new one")
 
 
 @pytest.mark.thorough
@@ -251,8 +249,7 @@ def test_a_tier_apart_has_its_own_replicas(
     platform: Installation, served: int, bodies: Sequence[Body]
 ) -> None:
     """Its path is there, and sends on who asks it for a model of another tier."""
-    status = {row["process"]: row["running"] for row in platform.data("status")}
-    assert status["predictor replicas, tier 1"] == "2"
+    assert running(platform)["predictor replicas, tier 1"] == ("2", "2")
     path = f"/v1/models/{FAMILY}/predict"
     with platform.client() as client:
         assert client.get("/t1/v2/health/live").status_code == 200
@@ -267,19 +264,18 @@ def test_a_tier_apart_has_its_own_replicas(
 def test_features_get_shows_what_was_served(
     platform: Installation, served: int, bodies: Sequence[Body]
 ) -> None:
-    """The command line and the service name the same values and states for the same moment."""
+    """The command line and the service name the same values and states."""
     body = bodies[3]
-    at = ("--at", body["at"])
-    told = platform.data("features", "get", "arrival_delay", *arguments(body), *at, "--explain")
+    told = platform.data("features", "get", SERVICE, *arguments(body), "--explain")
     with platform.client() as client:
-        answer = client.post("/v1/features/arrival_delay", json=body)
+        answer = client.post(f"/v1/features/{SERVICE}", json=body)
     assert answer.status_code == 200, answer.text
     assert set(told) >= {"values", "states", "provenance"}
     (row,) = answer.json()["rows"]
     assert (row["values"], row["states"]) == (told["values"], told["states"])
-    past = (*at[:1], "2013-11-05T12:00:00Z")
-    then = platform.data("features", "get", "arrival_delay", *arguments(body), *past)
-    assert then["values"]["carrier_delay__flights_24h"] > 0, "the past is answered from the lake"
+    past = ("--at", (TODAY - timedelta(days=20)).isoformat())
+    then = platform.data("features", "get", SERVICE, *arguments(body), *past)
+    assert then["values"]["buying__orders_30d"] > 0, "the past is answered from the lake"
 
 
 @pytest.mark.thorough

@@ -7,13 +7,18 @@ from uuid import uuid4
 
 import pytest
 
-from tests.installation import FAMILY, Installation, wait_until
+from tests.installation import Installation, assert_eventually
 from tests.servers.collector import Collector, told
-from tests.traffic import Body, landing
+from tests.shop import (
+    EVENTS_PATH,
+    FAMILY,
+    Body,
+    order,
+)
 
 PREDICT, EVENTS = "POST /v1/models/{model}/predict", "POST /v1/sources/{source}/events"
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 
 
 def traced(collector: Collector, platform: Installation, path: str, body: Body) -> dict[str, str]:
@@ -40,11 +45,11 @@ def test_a_prediction_is_found_by_its_id(
     """Its way through the replica is a trace, and its answer is known afterwards."""
     ids = traced(collector, platform, f"/v1/models/{FAMILY}/predict", bodies[0])
     wanted = {PREDICT: "", "features": PREDICT, "model": PREDICT, "log": PREDICT}
-    wait_until(lambda: spans(collector, ids["trace"]) == wanted, 30, "the trace is whole")
+    assert_eventually(lambda: spans(collector, ids["trace"]) == wanted, 30, "the trace is whole")
     (request,) = [s for s in collector.spans if told(s).get("tondo.request_id") == ids["request"]]
     assert request.name == PREDICT
-    (row,) = wait_until(
-        lambda: platform.data("logs", "--request", ids["request"]), 90, "its prediction is logged"
+    (row,) = assert_eventually(
+        lambda: platform.api.logs(ids["request"]), 90, "its prediction is logged"
     )
     assert row["text"].startswith(f"{FAMILY}:{served} (champion) answered 0.")
     assert row["about"]["entities"] == bodies[0]["entities"]
@@ -54,6 +59,6 @@ def test_an_event_is_traced_until_it_is_online(
     platform: Installation, collector: Collector, served: int
 ) -> None:
     """Through three processes: the replica, the appender, and the stream's worker."""
-    ids = traced(collector, platform, "/v1/sources/landings/events", landing("QT", 0))
+    ids = traced(collector, platform, EVENTS_PATH, order("QT", 0))
     wanted = {EVENTS: "", "append": EVENTS, "online": "append"}
-    wait_until(lambda: spans(collector, ids["trace"]) == wanted, 60, "the trace is whole")
+    assert_eventually(lambda: spans(collector, ids["trace"]) == wanted, 60, "the trace is whole")

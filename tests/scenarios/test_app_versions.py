@@ -8,10 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.installation import DEPLOYMENT, FAMILY, Installation
-from tests.traffic import Body, Traffic
+from tests.installation import Installation
+from tests.scenarios.support import (
+    wait_for,
+)
+from tests.shop import (
+    DEPLOYMENT,
+    FAMILY,
+    Body,
+)
+from tests.traffic import Traffic
 
-pytestmark = pytest.mark.timeout(1200)
+pytestmark = pytest.mark.timeout(600)
 
 
 def test_alias_flips_fail_no_request(
@@ -24,7 +32,7 @@ def test_alias_flips_fail_no_request(
             traffic.answered_by(version)
     assert traffic.failures == {}
     assert traffic.versions == {served, second}
-    moves = platform.data("models", "history", FAMILY)
+    moves = platform.api.aliases(FAMILY)
     assert [move["to"] for move in moves][-2:] == [second, served]
 
 
@@ -46,7 +54,7 @@ def flipped(folder: Path) -> Iterator[None]:
 
 def package_of(platform: Installation, version: int) -> Path:
     """Where the package of a version lies."""
-    digest = platform.data("models", "show", f"{FAMILY}:{version}")["digest"]
+    digest = platform.api.model(f"{FAMILY}:{version}")["digest"]
     (found,) = (path for path in (platform.home / "artifacts").rglob(digest) if path.is_dir())
     return found
 
@@ -58,13 +66,13 @@ def test_a_damaged_package_is_refused(
     """A flipped bit in a package: the reason is told, and the version before it goes on."""
     package = package_of(platform, third)
     with flipped(package), Traffic(platform, bodies, connections=2) as traffic:
-        platform.tondo("models", "promote", f"{FAMILY}:{third}")
-        platform.tondo("wait", DEPLOYMENT, "--for", "Degraded", "--timeout", "60")
+        platform.api.promote(f"{FAMILY}:{third}")
+        wait_for(platform, DEPLOYMENT, "Degraded")
         told = platform.tondo("why", DEPLOYMENT)
         assert f"version {third}" in told
         assert f"at {package} is damaged" in told
         assert "Hint: Restore it from a backup, or train the model again" in told
-        (row,) = (r for r in platform.data("status") if r["process"] == DEPLOYMENT)
+        (row,) = (r for r in platform.api.status() if r["process"] == DEPLOYMENT)
         assert row["running"] == f"version {served}"
         assert "Degraded" in row["why"]
         traffic.goes_on(50)

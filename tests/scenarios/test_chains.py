@@ -5,15 +5,22 @@ from __future__ import annotations
 import os
 import signal
 from collections.abc import Sequence
-from pathlib import Path
 
 import orjson
 import pytest
 
-from tests.installation import FAMILY, REPLICA, Installation, wait_until
-from tests.traffic import Body, Traffic
+from tests.installation import REPLICA, Installation, assert_eventually, wait_until
+from tests.scenarios.support import (
+    RECOVERY_S,
+    apply,
+)
+from tests.shop import (
+    FAMILY,
+    Body,
+)
+from tests.traffic import Traffic
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.thorough, pytest.mark.disruptive, pytest.mark.timeout(600)]
 
 
 def test_no_answer_mixes_versions(
@@ -22,18 +29,13 @@ def test_no_answer_mixes_versions(
     second: int,
     movable: None,
     bodies: Sequence[Body],
-    tmp_path: Path,
 ) -> None:
     """While one part gets another version and a replica is killed; the log names the versions."""
     parts = [{"name": "moving", "model": FAMILY}, {"name": "steady", "model": "steady"}]
-    specs = {
-        "Deployment": {"family": FAMILY, "version": served, "model": "steady"},
-        "Chain": {"parts": parts, "weights": {"moving": 3, "steady": 1}},
-    }
-    for (kind, spec), name in zip(specs.items(), ("steady", "both"), strict=True):
-        resource = {"apiVersion": "tondo/v1", "kind": kind, "metadata": {"name": name}}
-        (tmp_path / f"{name}.yaml").write_bytes(orjson.dumps({**resource, "spec": spec}))
-        platform.tondo("apply", str(tmp_path / f"{name}.yaml"), "--yes")
+    apply(
+        platform, "Deployment", "steady", {"family": FAMILY, "version": served, "model": "steady"}
+    )
+    apply(platform, "Chain", "both", {"parts": parts, "weights": {"moving": 3, "steady": 1}})
     with platform.client() as client, Traffic(platform, bodies, connections=1) as others:
 
         def ask(model: str) -> dict:
@@ -41,14 +43,14 @@ def test_no_answer_mixes_versions(
 
         wait_until(lambda: "predictions" in ask("both"), 60, "the chain answers")
         alone, together = {served: ask(FAMILY)["predictions"][0]}, [ask("both")]
-        platform.tondo("models", "promote", f"{FAMILY}:{second}")
+        platform.api.promote(f"{FAMILY}:{second}")
         os.kill(min(platform.pids(REPLICA)), signal.SIGKILL)
 
         def is_new() -> bool:
             together.append(ask("both"))
             return together[-1]["parts"]["moving"]["version"] == second
 
-        wait_until(is_new, 120, "the new version is part of the answer")
+        wait_until(is_new, RECOVERY_S, "the new version is part of the answer", max_pause_s=0.1)
         others.answered_by(second)
         alone[second] = ask(FAMILY)["predictions"][0]
     assert alone[served] != alone[second]
@@ -59,9 +61,9 @@ def test_no_answer_mixes_versions(
     typed = platform.data("predict", "both", "--json", orjson.dumps(bodies[0]).decode())
     assert typed["predictions"] == pytest.approx(together[-1]["predictions"])
     versions = {a["request_id"]: a["parts"]["moving"]["version"] for a in together}
-    wait_until(lambda: versions.items() <= logged(platform).items(), 60, "the log has them")
-    for address in ("Chain/both", "Deployment/steady"):
-        platform.tondo("delete", address, "--yes")
+    assert_eventually(lambda: versions.items() <= logged(platform).items(), 60, "the log has them")
+    platform.api.delete("Chain", "both")
+    platform.api.delete("Deployment", "steady")
 
 
 def logged(platform: Installation) -> dict[str, int]:

@@ -3,20 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 import pytest
 from playwright.sync_api import Page, expect
 
 from tests.browser import HOME, barriers, browsing, sign_in
-from tests.installation import FAMILY, Installation, wait_until
-from tests.scenarios.conftest import TRAIN
-from tests.traffic import Body
+from tests.installation import Installation, assert_eventually
+from tests.scenarios.support import (
+    apply,
+    change_deployment,
+)
+from tests.shop import (
+    FAMILY,
+    FEATURES,
+    PROJECT,
+    Body,
+)
 
 PATH = f"{HOME}/deployments/{FAMILY}"
 STAGES = {"shadow": "0s", "steps": [50, 100], "every": "1h", "min_requests": 1}
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 
 
 @pytest.fixture
@@ -30,18 +37,16 @@ def page(platform: Installation, served: int) -> Iterator[Page]:
 @pytest.fixture
 def staged(platform: Installation, movable: None) -> Iterator[None]:
     """New versions take over in stages meanwhile."""
-    known = platform.data("get", "Deployment", FAMILY)
-    try:
-        _apply(platform, {**known, "spec": {**known["spec"], "rollout": STAGES}})
-        yield
-    finally:
-        _apply(platform, known)
+    spec = platform.api.resource("Deployment", FAMILY)["spec"]
+    change_deployment(platform, rollout=STAGES)
+    yield
+    apply(platform, "Deployment", FAMILY, spec)
 
 
 @pytest.fixture
 def fresh(platform: Installation, served: int) -> int:
     """A version that was never served: others return without stages."""
-    return int(platform.data(*TRAIN, "--local", "--set", "seed=23")["version"])
+    return int(platform.data("train", FAMILY, "--local", "--set", "baselines=none")["version"])
 
 
 def test_a_new_version_is_promoted_paused_and_taken_back(
@@ -66,13 +71,13 @@ def test_a_new_version_is_promoted_paused_and_taken_back(
 def test_a_feature_is_found_and_followed_to_its_users(page: Page) -> None:
     """From words to a feature, to the column that it is made of, and on to a deployment."""
     page.get_by_role("link", name="Features").click()
-    page.get_by_label("Words").fill("airline late")
+    page.get_by_label("Words").fill("customer buying")
     page.get_by_role("button", name="Find").click()
-    page.get_by_role("link", name="carrier_delay:delay_mean_7d").click()
-    page.get_by_role("link", name="column landings.arr_delay").click()
-    expect(page.get_by_role("heading", level=1)).to_have_text("landings.arr_delay")
+    page.get_by_role("link", name="buying:mean_amount_30d", exact=True).click()
+    page.get_by_role("link", name="column orders.amount").click()
+    expect(page.get_by_role("heading", level=1)).to_have_text("orders.amount")
     page.get_by_role("link", name=f"deployment {FAMILY}").click()
-    expect(page.get_by_role("link", name="column landings.arr_delay")).to_be_visible()
+    expect(page.get_by_role("link", name="column orders.amount")).to_be_visible()
 
 
 def test_an_answer_is_explained_and_computed_again(
@@ -86,24 +91,24 @@ def test_an_answer_is_explained_and_computed_again(
         page.goto(f"{HOME}/predictions?id={answer['request_id']}")
         return page.get_by_role("alert").count() == 0
 
-    wait_until(is_logged, 60, "the request is in the log")
+    assert_eventually(is_logged, 60, "the request is in the log")
     expect(page.get_by_role("main")).to_contain_text(f"{FAMILY}:1, as champion")
-    expect(page.get_by_role("main")).to_contain_text(f"carrier: {bodies[0]['entities']['carrier']}")
+    expect(page.get_by_role("main")).to_contain_text(
+        f"customer_id: {bodies[0]['entities']['customer_id']}"
+    )
     page.get_by_role("link", name="Compute them again offline").click()
     expect(page.get_by_role("main")).to_contain_text("None differs.")
-    assert page.get_by_text("same", exact=True).count() > 10
+    assert page.get_by_text("same", exact=True).count() == FEATURES
 
 
 def test_who_may_only_look_gives_no_orders(platform: Installation, served: int) -> None:
     """There is no button, and the call behind it is refused; another project shows nothing."""
     keys = {
-        project: platform.tondo(
-            "keys", "create", f"console-{project}", "--role", "viewer", "--project", project
-        ).strip()
-        for project in ("flights", "other")
+        project: platform.api.create_key(f"console-{project}", role="viewer", projects=[project])
+        for project in (PROJECT, "other")
     }
     with browsing(platform.http) as page:
-        sign_in(page, keys["flights"])
+        sign_in(page, keys[PROJECT])
         page.goto(PATH)
         expect(page.get_by_role("heading", level=1)).to_contain_text(FAMILY)
         assert page.get_by_role("button", name="Promote").count() == 0
@@ -114,10 +119,3 @@ def test_who_may_only_look_gives_no_orders(platform: Installation, served: int) 
         page.goto(f"{HOME}/deployments")
         assert FAMILY not in page.content()
         assert page.request.get(PATH).status == 404
-
-
-def _apply(platform: Installation, resource: Any) -> None:
-    with platform.client() as client:
-        wanted = {"resources": [resource], "reason": "a test"}
-        answer = client.post("/api/v1/apply", json=wanted)
-    assert answer.status_code == 200, answer.text

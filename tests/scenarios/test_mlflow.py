@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from tests.installation import Installation, wait_until
+from tests.shop import (
+    TODAY,
+    replace_in,
+)
+from tondo.app.projects.starter import make_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
 READ = """
@@ -49,6 +54,7 @@ print(model.predict(one)[0])
     "pytorch": """
 import torch
 
+torch.manual_seed(0)
 with mlflow.start_run():
     model = torch.nn.Sequential(torch.nn.Linear(2, 1), torch.nn.Sigmoid())
     mlflow.log_metric("loss", 0.7, step=1)
@@ -60,7 +66,9 @@ print(model(torch.tensor(one.to_numpy("float32"))).item())
 from pathlib import Path
 
 from transformers import BertConfig, BertForSequenceClassification, BertTokenizer, pipeline
+from transformers import set_seed
 
+set_seed(0)
 Path("vocabulary.txt").write_text("[PAD]\\n[UNK]\\n[CLS]\\n[SEP]\\n[MASK]\\nlate\\n")
 sizes = {"vocab_size": 6, "hidden_size": 8, "num_hidden_layers": 1, "num_attention_heads": 1}
 model = BertForSequenceClassification(BertConfig(**sizes, intermediate_size=8))
@@ -79,26 +87,46 @@ COLUMNS = """
 
 
 @pytest.fixture(scope="module")
+def teams() -> dict[Path, Installation]:
+    """The team on each platform, by its home; deploying its project once is enough."""
+    return {}
+
+
+@pytest.fixture
 def team(
-    platform: Installation, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[Installation]:
+    request: pytest.FixtureRequest, platform: Installation, teams: dict[Path, Installation]
+) -> Installation:
     """A project with a model, whose members use MLflow's client with a key of their own."""
-    folder = tmp_path_factory.mktemp("tracked") / "tracked"
-    platform.tondo("init", str(folder))
+    if platform.home not in teams:
+        teams[platform.home] = deployed_team(platform)
+        request.node.parent.addfinalizer(partial(stop_mlflow, platform))
+    return teams[platform.home]
+
+
+def stop_mlflow(platform: Installation) -> None:
+    """Stops the tracking server, unless its platform was replaced."""
+    if platform.processes():
+        platform.tondo("mlflow", "stop")
+
+
+def deployed_team(platform: Installation) -> Installation:
+    """Starts the tracking server, and deploys a new project."""
+    folder = platform.folder.parent / "tracked"
+    make_project(folder, "classification", TODAY)
     platform.tondo("mlflow", "start")
-    key = platform.tondo("keys", "create", "tracked", "--role", "owner", "--project", "tracked")
+    key = platform.api.create_key("tracked", role="owner", projects=["tracked"])
     variables = {
-        "MLFLOW_TRACKING_TOKEN": key.strip(),
+        "MLFLOW_TRACKING_TOKEN": key,
         "MLFLOW_TRACKING_URI": f"{platform.http}/mlflow",
         "MLFLOW_ENABLE_ARTIFACTS_PROGRESS_BAR": "false",
     }
-    made = Installation({**platform.environment, **variables}, folder, platform.python)
+    team = Installation({**platform.environment, **variables}, folder, platform.python)
     file = folder / "models" / "returns" / "model.py"
-    text = file.read_text().replace("\n    framework=", COLUMNS, 1).replace("0.6", "0.1")
-    file.write_text(text.replace("\nSTART", "\nfrom tondo.features import ref\n\nSTART", 1))
-    made.tondo("deploy")
-    yield made
-    platform.tondo("mlflow", "stop")
+    replace_in(file, "\n    framework=", COLUMNS)
+    replace_in(file, "min_primary=0.6", "min_primary=0.1")
+    replace_in(file, "\nSTART", "\nfrom tondo.features import ref\n\nSTART")
+    team.tondo("deploy")
+    return team
 
 
 @pytest.mark.parametrize("flavour", SCRIPTS)
@@ -106,16 +134,16 @@ def test_a_script_runs_unchanged(team: Installation, flavour: str) -> None:
     """Its run is among those of the platform, and its model can be served."""
     done = team.run(team.python, "-W", "ignore", "-c", READ + SCRIPTS[flavour])
     assert done.returncode == 0, done.stderr
-    run = team.data("runs", "list", "returns")[0]
+    run = team.api.runs("returns")[0]
     assert (run["phase"], run["by"]) == ("Succeeded", "key:tracked")
     if flavour in SERVED:
         named = f"models:/returns-{flavour}/1"
         version = team.data("models", "import", "tracked.returns", named)["version"]
-        team.tondo("models", "promote", f"tracked.returns:{version}", "--force", "--reason", "test")
+        team.api.promote(f"tracked.returns:{version}", reason="a test", force=True)
         question = {"entities": {"customer_id": "c1"}, "request": {"amount": 46.32, "items": 1}}
 
         def answer() -> Any:
-            return team.data("predict", "returns", "--json", json.dumps(question))
+            return team.api.ask_model("returns", question)
 
         wait_until(lambda: answer()["model"]["version"] == version, 60, "it is served")
         expected = float(done.stdout.split()[-1])

@@ -14,7 +14,12 @@ from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
 from tests.installation import Installation, wait_until
-from tests.traffic import Body, Traffic
+from tests.shop import (
+    TODAY,
+    Body,
+)
+from tests.traffic import Traffic
+from tondo.app.projects.starter import make_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 RULE = """
@@ -40,7 +45,7 @@ def test_failing_code_harms_no_other_model(
     platform: Installation, bodies: Sequence[Body], tmp_path: Path
 ) -> None:
     """It raises errors, ends its process and hangs; afterwards it answers again."""
-    platform.run(platform.python, "-m", "tondo", "init", str(tmp_path / "coded"))
+    make_project(tmp_path / "coded", "classification", TODAY)
     team = Installation(platform.environment, tmp_path / "coded", platform.python)
     own = team.folder / "models" / "returns"
     (own / "rule.py").write_text(RULE)
@@ -48,7 +53,7 @@ def test_failing_code_harms_no_other_model(
     text = text.replace("\nSTART", "\nfrom rule import Rule\n\nSTART", 1).replace("0.6", "0.1")
     (own / "model.py").write_text(text.replace('framework="xgboost",', TRAIN))
     team.tondo("deploy")
-    served = team.data("describe", "Deployment/returns")["spec"]
+    served = team.api.resource("Deployment", "returns")["spec"]
     path = f"/v1/models/{served['model'] or served['family']}/predict"
     with Traffic(platform, bodies) as others, platform.client() as client:
 
@@ -61,15 +66,18 @@ def test_failing_code_harms_no_other_model(
             assert ask(amount) >= 500
         wait_until(lambda: ask(50) == 200, 30, "it answers again")
     assert others.failures == {}
-    wait_until(
-        lambda: "its code failed" in team.tondo("why", "Deployment/returns"), 60, "the reason"
-    )
-    assert team.data("models", "show", "coded.returns")["code"]["class"] == "rule:Rule"
+
+    def is_reported() -> bool:
+        return "its code failed" in str(team.api.resource("Deployment", "returns")["status"])
+
+    wait_until(is_reported, 60, "the status has the reason")
+    assert "its code failed" in team.tondo("why", "Deployment/returns")
+    assert team.api.model("coded.returns")["code"]["class"] == "rule:Rule"
 
 
 def test_a_fitted_pipeline_is_imported(platform: Installation, tmp_path: Path) -> None:
     """By the names of its columns, and served without its library."""
-    platform.run(platform.python, "-m", "tondo", "init", str(tmp_path / "given"))
+    make_project(tmp_path / "given", "classification", TODAY)
     team = Installation(platform.environment, tmp_path / "given", platform.python)
     team.tondo("deploy")
     orders = pd.read_csv(team.folder / "data/orders.csv").dropna()
@@ -77,4 +85,4 @@ def test_a_fitted_pipeline_is_imported(platform: Installation, tmp_path: Path) -
     pipeline = make_pipeline(columns, LogisticRegression())
     joblib.dump(pipeline.fit(orders, orders.returned.astype(str) == "True"), tmp_path / "own.pkl")
     team.tondo("models", "import", "given.returns", str(tmp_path / "own.pkl"))
-    assert team.data("models", "show", "given.returns:2")["framework"] == "onnx"
+    assert team.api.model("given.returns:2")["framework"] == "onnx"

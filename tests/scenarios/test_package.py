@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(120
 
 OTHER = """
 [build-system]
-requires = ["hatchling"]
+requires = ["hatchling==1.27.0"]
 build-backend = "hatchling.build"
 [project]
 name = "somebody-elses"
@@ -55,7 +55,7 @@ def python(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> str:
 
 def write_orders(folder: Path) -> None:
     """Orders and customers: in some countries more orders come back, above all large ones."""
-    random = np.random.default_rng()
+    random = np.random.default_rng(7)
     customer = random.integers(0, 200, 3_000)
     country = random.choice(["DE", "FR", "IT"], 200)
     amount = random.gamma(2.0, 20.0, 3_000).round(2)
@@ -168,6 +168,7 @@ def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> 
     ).removeprefix("tondo ")
 
 
+@pytest.mark.newest_versions
 def test_the_lowest_versions_will_do(wheel: Path, tmp_path: Path) -> None:
     """Every range in the metadata begins with a version that trains and answers."""
     ranges = f"{ROOT}/pyproject.toml"  # of a wheel's own, uv would install the highest versions

@@ -10,17 +10,19 @@ import pyarrow as pa
 import pytest
 from tritonclient.grpc import InferenceServerClient, InferInput
 
-from tests.installation import FAMILY, Installation
-from tests.traffic import Body
+from tests.installation import Installation
+from tests.shop import (
+    FAMILY,
+    Body,
+)
 
-pytestmark = [pytest.mark.thorough, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 
 
 def test_ndjson_and_arrow_answer_like_json(platform: Installation, bodies: Sequence[Body]) -> None:
     """Through HAProxy."""
     body, path = bodies[0], f"/v1/models/{FAMILY}/predict"
     table = pa.Table.from_pylist([body["entities"] | body["request"]] * 3)
-    table = table.replace_schema_metadata({"at": body["at"]})
     sink = pa.BufferOutputStream()
     with pa.ipc.new_stream(sink, table.schema) as stream:
         stream.write_table(table)

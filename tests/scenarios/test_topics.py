@@ -9,12 +9,20 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.installation import Installation, wait_until
-from tests.scenarios.test_app_recovery import kill
+from tests.installation import Installation, assert_eventually
+from tests.scenarios.support import (
+    RECOVERY_S,
+    kill,
+)
 from tests.servers.kafka import kafka_server
 from tondo.features.clock import SystemClock
 
-pytestmark = [pytest.mark.kafka, pytest.mark.thorough, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.kafka,
+    pytest.mark.thorough,
+    pytest.mark.disruptive,
+    pytest.mark.timeout(600),
+]
 DEFINITIONS = """
 from datetime import datetime
 import tondo.features as f
@@ -53,7 +61,7 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
             producer.flush()
 
         def has(count: int) -> bool:
-            found = platform.data("features", "get", "buyers", "--key", "buyer=b1")["values"]
+            found = platform.api.get("buyers", {"buyer": "b1"})["values"]
             return bool(found == {"bazaar__purchases": count, "bazaar__amount": 2.0 * count})
 
         buy(300)
@@ -62,12 +70,12 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
         platform.tondo("features", "materialize", "bazaar")
         assert has(300)
         buy(50)
-        wait_until(lambda: has(350), 60, "new messages count")
+        assert_eventually(lambda: has(350), 60, "new messages count")
         kill(platform.pid("tondo:stream:purchases:0"))
         buy(50)
-        wait_until(lambda: has(400), 120, "the next worker goes on")
+        assert_eventually(lambda: has(400), RECOVERY_S, "the next worker goes on")
         with platform.client() as client:
             refused = client.post("/v1/sources/purchases/events", json={"buyer": "b1"})
         assert (refused.status_code, "come from kafka://" in refused.text) == (409, True)
         for name in ("FeatureService/buyers", "FeatureView/bazaar", "Source/purchases"):
-            platform.tondo("delete", name, "--yes")
+            platform.api.delete(*name.split("/"))
