@@ -117,8 +117,7 @@ def test_a_replica_takes_over(tmp_path: Path) -> None:
         copy = own.copy(first, tmp_path / "copy")
         with closing(RedisLog(own.url, "log", 1, SystemClock(), replicas=1)) as safe:
             safe.append(0, numbered(1, 2, 3))
-        # An election that fails is repeated after some seconds.
-        with closing(RedisLog(own.url, "log", 1, SystemClock(), timeout_s=240)) as log:
+        with closing(RedisLog(own.url, "log", 1, SystemClock(), timeout_s=10)) as log:
             assert log.end(0) == 3
             first.process.kill()
             log.append(0, numbered(4))
@@ -148,7 +147,7 @@ def test_a_cache_is_on_all_servers(tmp_path: Path) -> None:
                 return other.get(names) == values
             return False
 
-        copy.process.wait(is_whole, 120)
+        copy.process.wait(is_whole, 30)
         assert other.clear() == len(items)
         assert other.get(names) == [None] * len(names)
         copy.process.kill()
