@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -144,7 +145,7 @@ def test_large_files_arrive_whole(
     """They are sent in parts, each in its place, and nobody else can read them."""
     monkeypatch.setattr(connection, "_PART", 1_000)
     file = tmp_path / "rows.csv.gz"
-    file.write_bytes(os.urandom(2_500))
+    file.write_bytes(random.Random(7).randbytes(2_500))
     found = Connection(remote._connection.url, remote._connection.key)
     id = found.send(file)
     desk = Desk(platform.home.work)

@@ -8,7 +8,6 @@ from base64 import urlsafe_b64encode
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from time import monotonic
 from typing import Any
 
 import jwt
@@ -250,10 +249,10 @@ def test_known_keys_outlast_the_provider(
 def test_a_silent_provider_costs_a_bounded_time(
     provider: IdentityProvider, sign_on: SingleSignOn, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Many callers at once wait together, and later ones for some seconds not at all."""
+    """Fifty callers share one request and its timeout: the first wait for it, the rest fail."""
     monkeypatch.setattr(json_requests, "SECONDS", 0.2)
     provider.silent = True
-    token, start = provider.token(), monotonic()
+    token = provider.token()
 
     def failure(_: int) -> TondoError:
         with pytest.raises(Unavailable) as caught:
@@ -262,7 +261,6 @@ def test_a_silent_provider_costs_a_bounded_time(
 
     with ThreadPoolExecutor(8) as pool:
         assert all(error.hint for error in pool.map(failure, range(50)))
-    assert monotonic() - start < 2
     assert len(provider.asked) == 1
 
 

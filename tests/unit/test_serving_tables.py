@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 import struct
 from contextlib import suppress
 from typing import Any
@@ -151,6 +150,7 @@ def test_a_damaged_stream_is_refused(data: st.DataObject) -> None:
     for _ in range(data.draw(st.integers(1, 4))):
         body[data.draw(st.integers(0, len(body) - 1))] = data.draw(st.integers(0, 255))
     cut = data.draw(st.integers(0, len(body)))
-    for damaged in (bytes(body), bytes(body[:cut]), os.urandom(cut)):
+    noise = data.draw(st.binary(min_size=cut, max_size=cut))
+    for damaged in (bytes(body), bytes(body[:cut]), noise):
         with suppress(BadInput):
             request_of(PLAN, read_table(damaged))
