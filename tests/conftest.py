@@ -9,6 +9,7 @@ import signal
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
+from enum import IntEnum, auto
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -24,16 +25,16 @@ if TYPE_CHECKING:
     from tests.servers.storage import StorageServer
     from tondo.training.gallery.database import Database
 
+pytest_plugins = ["tests.suites.plugin"]
 pytest.register_assert_rewrite("tests.online_promises", "tests.online_scripts")
 
 ROOT = Path(__file__).resolve().parent.parent
-ON_RAY = ("integration", "scenarios")
 
 SERVERS = {"cassandra", "kafka", "redis"}
 """Marks of tests that need a server, as do those that ask for one of these:"""
 SERVER_FIXTURES = {"place_on_servers", "pooled", "postgres", "storage"}
 
-# Only `make fuzz` looks for new examples; all other runs have the same ones.
+# Only the fuzz suite looks for new examples; all other runs have the same ones.
 _FEW = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow], "derandomize": True}
 settings.register_profile("quick", max_examples=10, **_FEW)
 settings.register_profile("all", max_examples=25, **_FEW)
@@ -45,24 +46,24 @@ if settings.default.derandomize:
     providers._get_local_constants = lambda: providers._local_constants
 
 
+@pytest.hookimpl(tryfirst=True)  # before xdist reads the groups, and before -m reads the marks
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Puts the tests in their order, and keeps together what would starve each other side by side.
+    """Adds the marks that follow from a test's fixtures, and orders the tests.
 
-    Clusters of Cassandra, those of Ray, and the platform that scenarios share are one group: a
-    worker has them one after the other, while others run the rest. What starts a platform of its
-    own is another group, which comes last, beside the long test of the manual. ``-m 'not ray'``
-    leaves out all that may start Ray, and tests that need a server are thorough.
+    Two clusters at once starve each other on a small machine. So all tests that need one form a
+    single group, which one worker runs while the others take the rest.
     """
     for item in items:
         if _needs_a_server(item):
             item.add_marker(pytest.mark.thorough)
-        if _folder(item) in ON_RAY:
+        stage = _stage(item)
+        if stage in (Stage.OWN_CLUSTER, Stage.SHARED_RAY, Stage.SHARED_PLATFORM):
             item.add_marker(pytest.mark.ray)
-        if _turn(item) in _GROUPS:
-            item.add_marker(pytest.mark.xdist_group(_GROUPS[_turn(item)]))
-        elif _folder(item) == "integration":
+        if stage <= Stage.SHARED_PLATFORM:
+            item.add_marker(pytest.mark.xdist_group("clusters"))
+        elif stage == Stage.INTEGRATION:
             item.add_marker(pytest.mark.xdist_group(item.path.name))
-    items.sort(key=_turn)
+    items.sort(key=_stage)
 
 
 def pytest_runtest_logreport(report: pytest.TestReport) -> None:
@@ -71,21 +72,28 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
         print(f"\n{report.nodeid} failed ({report.when}, {report.duration:.0f} s)", flush=True)
 
 
-_GROUPS = {0: "clusters", 1: "clusters", 2: "clusters", 5: "platforms", 6: "manual"}
+class Stage(IntEnum):
+    """The order of tests. Each shared cluster has stopped before the next one starts."""
+
+    OWN_CLUSTER = auto()
+    CASSANDRA = auto()
+    SHARED_RAY = auto()
+    SHARED_PLATFORM = auto()
+    INTEGRATION = auto()
+    OTHER = auto()
 
 
-def _turn(item: pytest.Item) -> int:
-    """When a test runs, and in which group."""
-    shared = getattr(item, "fixturenames", ())
-    if item.get_closest_marker("cassandra"):
-        return 0
-    if "ray_session" in shared:
-        return 1
-    if "platform" in shared and _folder(item) == "scenarios":
-        return 2
+def _stage(item: pytest.Item) -> Stage:
+    fixtures = getattr(item, "fixturenames", ())
     if item.get_closest_marker("cluster"):
-        return 6 if item.path.name == "test_manual.py" else 5
-    return 3 if _folder(item) == "integration" else 4
+        return Stage.OWN_CLUSTER
+    if item.get_closest_marker("cassandra"):
+        return Stage.CASSANDRA
+    if "ray_session" in fixtures:
+        return Stage.SHARED_RAY
+    if "platform" in fixtures and _folder(item) == "scenarios":
+        return Stage.SHARED_PLATFORM
+    return Stage.INTEGRATION if _folder(item) == "integration" else Stage.OTHER
 
 
 def _needs_a_server(item: pytest.Item) -> bool:

@@ -1,0 +1,86 @@
+"""The suites cover the source, and a change selects the suite that would catch its bugs."""
+
+from __future__ import annotations
+
+from pathlib import PurePosixPath
+
+import pytest
+
+from tests.suites.changes import RECORD, Checkout, read_passes
+from tests.suites.definitions import COMPLETE_RUN_MARKS, QUICK, ROOT, load_suites, matches
+
+SOURCE = (
+    "actors",
+    "app",
+    "configs",
+    "examples",
+    "features",
+    "genai_gateway",
+    "serving",
+    "training",
+)
+SUITES = load_suites(ROOT)
+IN_CI = [suite for suite in SUITES.values() if suite.name != QUICK and not suite.complete_only]
+LONGEST_SUITE_SECONDS = 15 * 60
+
+
+@pytest.fixture(scope="module")
+def checkout():
+    return Checkout(ROOT)
+
+
+def test_every_source_folder_belongs_to_a_suite(checkout):
+    """A suite that protects a whole package does not count, so a new folder needs a decision."""
+    patterns = [pattern for suite in IN_CI for pattern in suite.protects if "/" in pattern]
+    source = [PurePosixPath(file) for file in checkout.files if matches(file, SOURCE)]
+    protected = {file.parent for file in source if matches(str(file), patterns)}
+    unprotected = sorted(map(str, {file.parent for file in source} - protected))
+    assert unprotected == [], "Add these folders to `protects` in tests/suites/suites.toml."
+
+
+def test_every_pattern_matches_a_file(checkout):
+    """Otherwise a suite would silently stop protecting code that has moved."""
+    patterns = {pattern for suite in SUITES.values() for pattern in (*suite.files, *suite.protects)}
+    stale = [each for each in patterns if not any(matches(f, [each]) for f in checkout.files)]
+    assert stale == []
+
+
+def test_every_server_can_be_fetched():
+    """A suite names modules of tests/servers that have a command."""
+    for server in {server for suite in SUITES.values() for server in suite.servers}:
+        assert '__name__ == "__main__"' in (ROOT / f"tests/servers/{server}.py").read_text()
+
+
+def test_ci_depends_on_no_new_release_or_random_example():
+    """Suites whose result can change while the code does not are left to the complete run."""
+    for suite in IN_CI:
+        assert suite.mark not in COMPLETE_RUN_MARKS, suite.name
+        assert suite.environment is None, suite.name
+        assert suite.examples != "fresh", suite.name
+
+
+def test_every_suite_fits_into_ci():
+    """A longer suite would be deferred every time; split it."""
+    passes = read_passes(ROOT / RECORD)
+    seconds = {suite.name: passes[suite.name].seconds for suite in IN_CI if suite.name in passes}
+    assert [name for name in seconds if seconds[name] > LONGEST_SUITE_SECONDS] == []
+
+
+@pytest.mark.parametrize(
+    ("file", "suite"),
+    [
+        ("features/online/cassandra/store.py", "cassandra"),
+        ("tests/servers/cassandra.py", "cassandra"),
+        ("features/stream/kafka/log.py", "kafka"),
+        ("hatch_build.py", "package"),
+        ("app/lifecycle/rollouts.py", "teams"),
+        ("genai_gateway/providers/openai.py", "language-models"),
+        ("configs/haproxy.cfg", "recovery"),
+        ("docs/serving.md", "manual"),
+    ],
+)
+def test_a_file_affects_the_suite_that_tests_it(checkout, file, suite):
+    """It is an input of that suite, and of few others."""
+    affected = [each.name for each in IN_CI if file in checkout.inputs(each)]
+    assert suite in affected
+    assert len(affected) <= len(IN_CI) // 3

@@ -1,0 +1,168 @@
+"""The command behind ``make test``, ``make test-all``, ``make suites`` and ``.ci/run``."""
+
+from __future__ import annotations
+
+import argparse
+import shlex
+import sys
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+from tests.suites.changes import RECORD, Checkout, Pass, read_passes, record_pass
+from tests.suites.definitions import QUICK, ROOT, Suite, load_suites
+from tests.suites.runner import RESULTS, Result, run_suite
+from tests.suites.schedule import Budget, candidates
+
+_PROGRESS = f"{RESULTS}/progress.json"
+
+
+def main(arguments: Sequence[str], root: Path = ROOT) -> int:
+    """Runs a command, and returns the exit status."""
+    options = _parser().parse_args(arguments)
+    suites = load_suites(root)
+    if options.command == "list":
+        _print_suites(root, suites)
+        return 0
+    if options.command == "ci":
+        results = _run_ci(root, suites, options.seconds)
+    elif options.command == "all":
+        results = _run_all(root, suites, options.resume)
+    else:
+        if unknown := [name for name in options.suites if name not in (*suites, "affected")]:
+            print(f'Suite "{unknown[0]}" not found. Hint: run make suites', file=sys.stderr)
+            return 2
+        chosen = _choose(root, suites, options.suites)
+        results = [_run(root, suite, shlex.split(options.pytest)) for suite in chosen]
+    _print_summary(results)
+    return 1 if any(result.failed for result in results) else 0
+
+
+def _parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="python -m tests.suites")
+    commands = parser.add_subparsers(dest="command", required=True)
+    commands.add_parser("list", help="list the suites in the order in which CI would try them")
+    run = commands.add_parser("run", help="run the named suites")
+    run.add_argument("suites", nargs="+", help='names of suites, or "affected"')
+    run.add_argument("--pytest", default="", help="more arguments for pytest")
+    complete = commands.add_parser("all", help="run every suite")
+    complete.add_argument("--resume", action="store_true", help="skip those that have passed")
+    ci = commands.add_parser("ci", help="run the quick suite, and then as many others as fit")
+    ci.add_argument("--seconds", type=float, required=True)
+    return parser
+
+
+def _choose(root: Path, suites: Mapping[str, Suite], names: Iterable[str]) -> list[Suite]:
+    chosen = []
+    for name in names:
+        if name == "affected":
+            queue = candidates(suites.values(), Checkout(root), read_passes(root / RECORD))
+            chosen += [candidate.suite for candidate in queue if candidate.affected]
+        else:
+            chosen.append(suites[name])
+    return chosen
+
+
+def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Result:
+    """Runs a suite, and records it if all of its tests ran and passed."""
+    print(f"\n=== {suite.name}: {suite.about}", flush=True)
+    checkout = Checkout(root)
+    digest = checkout.digest(suite)  # before the run, in case files are edited meanwhile
+    result = run_suite(checkout, suite, pytest_arguments)
+    # A suite whose server is missing skips its tests. Only the quick one has optional tests.
+    incomplete = pytest_arguments or (result.skipped and suite.name != QUICK)
+    if not result.failed and not incomplete:
+        latest = Pass(digest, round(result.seconds))
+        record_pass(root / _PROGRESS, suite.name, latest)
+        if suite.name != QUICK:  # it always runs, so an everyday `make test` changes no file
+            record_pass(root / RECORD, suite.name, latest)
+    return result
+
+
+def _run_all(root: Path, suites: Mapping[str, Suite], resume: bool) -> list[Result]:
+    if not resume:
+        (root / _PROGRESS).unlink(missing_ok=True)
+    results = []
+    for suite in suites.values():
+        earlier = read_passes(root / _PROGRESS).get(suite.name)
+        if earlier and earlier.digest == Checkout(root).digest(suite):
+            print(f"=== {suite.name}: already passed, in {earlier.seconds} s")
+            continue
+        result = _run(root, suite)
+        if result.skipped and suite.name != QUICK:
+            result.failed.append(f"{result.skipped} tests were skipped, so the run is incomplete")
+        results.append(result)
+    # CI compares its own time for the quick suite with this one, to see how fast its machine is.
+    if quick := read_passes(root / _PROGRESS).get(QUICK):
+        record_pass(root / RECORD, QUICK, quick)
+    if any(result.failed for result in results):
+        print("\nTo run only the suites that have not passed: make test-all RESUME=1")
+    return results
+
+
+def _run_ci(root: Path, suites: Mapping[str, Suite], seconds: float) -> list[Result]:
+    passes = read_passes(root / RECORD)
+    queue = candidates(suites.values(), Checkout(root), passes)
+    _print_names("Affected", [candidate.suite.name for candidate in queue if candidate.affected])
+
+    budget = Budget(deadline=time.monotonic() + seconds)
+    results = []
+
+    def run(suite: Suite) -> None:
+        results.append(_run(root, suite))
+        if suite.name in passes:
+            budget.observe(passes[suite.name].seconds, results[-1].seconds)
+
+    run(suites[QUICK])
+    deferred = []
+    for candidate in queue:
+        # After a failure the verdict is known, so only the affected suites are worth waiting for.
+        worth_it = candidate.affected or not any(result.failed for result in results)
+        if worth_it and budget.allows(candidate.seconds, time.monotonic()):
+            run(candidate.suite)
+        else:
+            deferred.append(candidate)
+
+    print()
+    _print_names("Deferred, although affected", [c.suite.name for c in deferred if c.affected])
+    _print_names("Deferred, not affected", [c.suite.name for c in deferred if not c.affected])
+    _print_names("Only in make test-all", [s.name for s in suites.values() if s.complete_only])
+    return results
+
+
+def _print_names(label: str, names: Sequence[str]) -> None:
+    print(f"{label}: {' '.join(names) or 'none'}", flush=True)
+
+
+def _print_suites(root: Path, suites: Mapping[str, Suite]) -> None:
+    passes = read_passes(root / RECORD)
+    queue = candidates(suites.values(), Checkout(root), passes)
+    when = {QUICK: "always"}
+    when |= {each.suite.name: "affected" if each.affected else "rotation" for each in queue}
+    when |= {suite.name: "test-all" for suite in suites.values() if suite.complete_only}
+    for name, reason in when.items():
+        seconds = f"{passes[name].seconds} s" if name in passes else "?"
+        print(f"{name:16} {reason:9} {seconds:>7}  {suites[name].about}")
+
+
+def _print_summary(results: Sequence[Result]) -> None:
+    print()
+    for result in results:
+        verdict = "FAILED" if result.failed else "passed"
+        print(f"{result.name:16} {verdict} {result.seconds:6.0f} s")
+        for test in result.failed:
+            print(f"    failed: {test}")
+        for test in result.flaky:
+            print(f"    FLAKY (timed out, then passed alone): {test}")
+    counts = {
+        "failed": sum(len(result.failed) for result in results),
+        "passed": sum(result.passed for result in results),
+        "flaky": sum(len(result.flaky) for result in results),
+        "skipped": sum(result.skipped for result in results),
+    }
+    totals = ", ".join(f"{n} {kind}" for kind, n in counts.items() if n or kind == "passed")
+    print(f"{totals} in {sum(result.seconds for result in results):.2f}s")
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,144 @@
+"""The pytest side of a suite: selects its tests, and reports their times and failures."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+from collections import Counter, defaultdict
+from collections.abc import Generator
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+
+from tests.installation import WaitTimeout
+from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
+
+_TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
+_ORPHAN = pytest.StashKey[bool]()
+_FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Adds the options that the runner passes."""
+    parser.addoption("--suite", help="run only the tests of this suite")
+    parser.addoption("--suite-report", type=Path, help="write times and failures to this file")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Starts the report. With xdist, the controller writes it for all workers."""
+    config.stash[_FIXTURE_SECONDS] = Counter()
+    path = config.getoption("--suite-report")
+    if path and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(_Report(path))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(
+    config: pytest.Config, items: list[pytest.Item]
+) -> Generator[None]:
+    """Keeps the tests of the chosen suite, once conftest.py has added its marks."""
+    yield
+    suites = load_suites(config.rootpath)
+    chosen = suites[name] if (name := config.getoption("--suite")) else None
+    kept, dropped = [], []
+    for item in items:
+        file = item.path.relative_to(config.rootpath).as_posix()
+        marks = {mark.name for mark in item.iter_markers()}
+        belongs_to = owner(suites.values(), file, marks)
+        item.stash[_ORPHAN] = belongs_to is None
+        if chosen is None:
+            keep = True
+        elif chosen.rerun:
+            keep = chosen.accepts(file, marks)
+        else:
+            # A test without a suite would never run, so it fails in the one that always does.
+            keep = (belongs_to or QUICK) == chosen.name
+        (kept if keep else dropped).append(item)
+    items[:] = kept
+    config.hook.pytest_deselected(items=dropped)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Fails a slow test that belongs to no suite, before its fixtures start."""
+    if item.stash[_ORPHAN]:
+        message = f"This slow test belongs to no suite. Hint: add its file to one in {DEFINITIONS}."
+        pytest.fail(message, pytrace=False)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_fixture_setup(
+    fixturedef: pytest.FixtureDef[Any], request: pytest.FixtureRequest
+) -> Generator[None, Any, Any]:
+    """Measures the setup of each fixture."""
+    start = time.monotonic()
+    try:
+        return (yield)
+    finally:
+        request.config.stash[_FIXTURE_SECONDS][fixturedef.argname] += time.monotonic() - start
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(
+    item: pytest.Item, call: pytest.CallInfo[None]
+) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Adds what only the worker knows to the report, which xdist sends to the controller."""
+    report = yield
+    report.fixture_seconds = dict(item.config.stash[_FIXTURE_SECONDS])
+    item.config.stash[_FIXTURE_SECONDS].clear()
+    on_cluster = item.get_closest_marker("ray") is not None
+    report.retryable = on_cluster and bool(call.excinfo) and _is_timeout(call.excinfo.value)
+    return report
+
+
+def _is_timeout(error: BaseException) -> bool:
+    """Whether something took too long, and no assertion had failed before that."""
+    cause = error.__context__
+    while cause is not None:
+        if isinstance(cause, AssertionError | pytest.fail.Exception):
+            return False
+        cause = cause.__context__
+    return isinstance(error, _TIMEOUTS)
+
+
+class _Report:
+    """Collects the results of a run, and writes them as JSON at its end."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._tests: Counter[str] = Counter()
+        self._fixtures: Counter[str] = Counter()
+        self._retryable: dict[str, bool] = defaultdict(lambda: True)
+        self._skipped: list[str] = []
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        if report.failed:
+            self._retryable[report.nodeid] = False
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        test = _without_group(report.nodeid)
+        self._tests[test] += report.duration
+        # xdist makes up the report for a crashed worker, without our attributes.
+        self._fixtures.update(getattr(report, "fixture_seconds", {}))
+        if report.failed:
+            self._retryable[test] &= getattr(report, "retryable", False)
+        elif report.skipped:
+            self._skipped.append(test)
+
+    def pytest_sessionfinish(self) -> None:
+        content = {
+            "failed": {test: {"retryable": value} for test, value in self._retryable.items()},
+            "skipped": self._skipped,
+            "fixtures": {name: round(s, 3) for name, s in self._fixtures.most_common()},
+            "tests": {test: round(s, 3) for test, s in self._tests.most_common()},
+        }
+        self._path.write_text(json.dumps(content, indent=1))
+
+
+def _without_group(nodeid: str) -> str:
+    """Removes the ``@group`` that xdist appends, and leaves an ``@`` in a parameter alone."""
+    test, at, group = nodeid.rpartition("@")
+    return test if at and "]" not in group else nodeid

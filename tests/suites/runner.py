@@ -1,0 +1,116 @@
+"""Runs one suite in a pytest process of its own, and retries cluster tests that timed out."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import psutil
+
+from tests.suites.changes import Checkout
+from tests.suites.definitions import Suite
+
+RESULTS = ".test-results"
+MAX_RETRIED_TESTS = 3
+"""More timeouts than this in one suite are not bad luck."""
+_FETCH_PAUSES_S = (0, 5, 30)
+_RUN_ID = "TEST_SUITE_RUN"  # not TONDO_*, which test platforms drop from their environment
+
+
+@dataclass
+class Result:
+    """The outcome of a suite. ``failed`` names its failed tests, or says why none could run."""
+
+    name: str
+    seconds: float = 0.0
+    passed: int = 0
+    skipped: int = 0
+    failed: list[str] = field(default_factory=list)
+    flaky: list[str] = field(default_factory=list)
+
+
+def run_suite(checkout: Checkout, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Result:
+    """Fetches what a suite needs and runs it. Its times go to ``.test-results/NAME.json``."""
+    try:
+        python = _prepare(checkout.root, suite)
+    except subprocess.CalledProcessError as error:
+        return Result(suite.name, failed=[f"setup failed: {' '.join(error.cmd)}"])
+    start = time.monotonic()  # without downloads, which only the first run has
+    result = _run_tests(checkout, suite, python, pytest_arguments)
+    result.seconds = time.monotonic() - start
+    return result
+
+
+def _prepare(root: Path, suite: Suite) -> str:
+    """Fetches the suite's servers, builds its environment, and returns the Python to use."""
+    for server in suite.servers:
+        command = [sys.executable, "-m", f"tests.servers.{server}"]
+        for pause in _FETCH_PAUSES_S:
+            time.sleep(pause)
+            fetch = subprocess.run(command, cwd=root, stdout=subprocess.DEVNULL, check=False)
+            if fetch.returncode == 0:
+                break
+        fetch.check_returncode()
+    if suite.environment is None:
+        return sys.executable
+    subprocess.run(["make", "--no-print-directory", suite.environment], cwd=root, check=True)
+    return str(root / suite.environment / "bin" / "python")
+
+
+def _run_tests(checkout: Checkout, suite: Suite, python: str, extra: Sequence[str]) -> Result:
+    workers = int(os.environ.get("WORKERS") or suite.workers) if suite.workers > 1 else 1
+    parallel = ["-n", str(workers), "--dist=loadgroup", "--no-loadscope-reorder"]
+    arguments = [*(parallel if workers > 1 else []), *extra, *checkout.test_files(suite)]
+    report = _pytest(checkout.root, suite, python, arguments, suite.name)
+
+    failed = report["failed"]
+    result = Result(suite.name, skipped=len(report["skipped"]))
+    result.passed = len(report["tests"].keys() - failed.keys() - set(report["skipped"]))
+    for test, failure in failed.items():
+        if failure["retryable"] and len(failed) <= MAX_RETRIED_TESTS:
+            print(f"\nRetrying alone, after a timeout: {test}", flush=True)
+            retry = _pytest(checkout.root, suite, python, [test], f"{suite.name}-retry")
+            if not retry["failed"] and not retry["skipped"]:
+                result.flaky.append(test)
+                continue
+        result.failed.append(test)
+    return result
+
+
+def _pytest(root: Path, suite: Suite, python: str, arguments: list[str], name: str) -> Any:
+    """Runs pytest and returns its report, which has a failure whenever pytest did not succeed."""
+    path = root / RESULTS / f"{name}.json"
+    path.parent.mkdir(exist_ok=True)
+    path.unlink(missing_ok=True)
+    run_id = uuid4().hex
+    command = [python, "-m", "pytest", f"--suite={suite.name}", f"--suite-report={path}"]
+    environment = {"HYPOTHESIS_PROFILE": suite.examples, **os.environ, _RUN_ID: run_id}
+    try:
+        status = subprocess.call([*command, "--durations=5", *arguments], cwd=root, env=environment)
+    finally:
+        _kill_leftovers(run_id)
+
+    report = {"failed": {}, "skipped": [], "tests": {}}
+    if path.exists():
+        report = json.loads(path.read_text())
+    # Status 1 means that tests failed. With any other error, some tests may not have run at all.
+    if status != 0 and not (status == 1 and report["failed"]):
+        report["failed"][f"pytest exited with status {status}"] = {"retryable": False}
+    return report
+
+
+def _kill_leftovers(run_id: str) -> None:
+    """Kills processes that this run left behind, which would slow down all later suites."""
+    for process in psutil.process_iter():
+        with suppress(psutil.Error, OSError):
+            if process.environ().get(_RUN_ID) == run_id:
+                process.kill()

@@ -1,0 +1,336 @@
+"""Selecting, scheduling, retrying and resuming suites, in a small Git repository."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+
+import psutil
+import pytest
+
+from tests.suites import __main__ as command
+from tests.suites.changes import RECORD, Checkout, Pass, read_passes, record_pass
+from tests.suites.definitions import DEFINITIONS, ROOT, load_suites
+from tests.suites.runner import RESULTS, Result
+from tests.suites.schedule import Budget, candidates
+
+SUITES = """
+[quick]
+about = "fast"
+files = ["checks"]
+workers = 1
+
+[wide]
+about = "everything"
+files = ["checks/test_wide.py"]
+protects = ["source"]
+workers = 1
+
+[left]
+about = "one half"
+files = ["checks/test_left.py"]
+protects = ["source/left"]
+workers = 1
+
+[right]
+about = "the other half"
+files = ["checks/test_right.py"]
+protects = ["source/right"]
+
+[long]
+about = "long versions"
+mark = "release"
+files = ["checks"]
+complete_only = true
+"""
+PYTEST_INI = """
+[pytest]
+addopts = -p tests.suites.plugin -p xdist.plugin
+markers =
+    ray
+    release
+    xdist_group
+    thorough
+"""
+HEADER = """
+import pathlib, subprocess, pytest
+from tests.installation import WaitTimeout
+
+pytestmark = pytest.mark.thorough
+
+def first_try(name):
+    with open(f"{name}.tries", "a") as tries:
+        tries.write("x")
+        return tries.tell() == 1
+"""
+
+
+class Repository:
+    """A repository whose suites have all passed, each in 100 seconds."""
+
+    def __init__(self, root):
+        self.root = root
+        self.write(DEFINITIONS, SUITES)
+        self.write("pytest.ini", PYTEST_INI)
+        self.write(".gitignore", f"{RESULTS}\n__pycache__\n")
+        for name in ("left", "right"):
+            self.write(f"source/{name}/code.py", "")
+        for name in ("wide", "left", "right"):
+            self.write(f"checks/test_{name}.py", "")
+        (root / RESULTS).mkdir()
+        self.git("init", "-q")
+        for suite in load_suites(root).values():
+            record_pass(root / RECORD, suite.name, Pass(Checkout(root).digest(suite), 100))
+        self.commit()
+
+    def write(self, file, text):
+        (self.root / file).parent.mkdir(parents=True, exist_ok=True)
+        (self.root / file).write_text(text)
+
+    def git(self, *arguments):
+        identity = ["-c", "user.name=Ann", "-c", "user.email=ann@example.com"]
+        subprocess.run(["git", *identity, *arguments], cwd=self.root, check=True)
+
+    def commit(self):
+        self.git("add", ".")
+        self.git("commit", "-q", "--allow-empty", "--no-gpg-sign", "-m", "Change")
+
+    def queue(self):
+        suites, passes = load_suites(self.root), read_passes(self.root / RECORD)
+        return candidates(suites.values(), Checkout(self.root), passes)
+
+    def affected(self):
+        return [candidate.suite.name for candidate in self.queue() if candidate.affected]
+
+    def run(self, *arguments):
+        return command.main(arguments, self.root)
+
+    def tries(self, name):
+        return len((self.root / f"{name}.tries").read_text())
+
+
+@pytest.fixture
+def repository(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.delenv("WORKERS", raising=False)
+    return Repository(tmp_path)
+
+
+@pytest.fixture
+def simulated(monkeypatch):
+    """Replaces pytest and the clock: each suite takes 100 s, and those in ``failing`` fail."""
+
+    class Simulation:
+        def __init__(self):
+            self.ran, self.failing = [], set()
+
+        def run_suite(self, checkout, suite, arguments):
+            self.ran.append(suite.name)
+            failed = ["a test"] if suite.name in self.failing else []
+            return Result(suite.name, seconds=100, passed=1, failed=failed)
+
+        def monotonic(self):
+            return 100 * len(self.ran)
+
+    simulation = Simulation()
+    monkeypatch.setattr(command, "run_suite", simulation.run_suite)
+    monkeypatch.setattr(command, "time", simulation)
+    return simulation
+
+
+@pytest.mark.parametrize("change", ["edit", "add", "delete", "rename"])
+def test_any_change_affects_the_most_specific_suite_first(repository, change):
+    """This holds before the change is committed, and afterwards."""
+    assert repository.affected() == []
+    code = repository.root / "source/left/code.py"
+    if change == "edit":
+        code.write_text("bug")
+    elif change == "add":
+        code.with_name("new.py").touch()
+    elif change == "delete":
+        code.unlink()
+    else:
+        code.rename(code.with_name("other.py"))
+    assert repository.affected() == ["left", "wide"]
+    repository.commit()
+    assert repository.affected() == ["left", "wide"]
+
+
+def test_the_latest_change_comes_before_older_ones(repository):
+    """A record that nobody has updated does not crowd out the suites of a new change."""
+    for name in ("left", "right"):
+        repository.write(f"source/{name}/code.py", "bug")
+        repository.commit()
+    assert repository.affected() == ["right", "wide", "left"]
+
+
+def test_support_code_affects_the_suites_that_import_it(repository):
+    """Imports are followed through other support modules."""
+    repository.write("checks/test_left.py", "from tests import (\n    outer,\n)\n")
+    repository.write("tests/outer.py", "def start():\n    from tests.servers.inner import run\n")
+    repository.write("tests/servers/inner.py", "")
+    suites, checkout = load_suites(repository.root), Checkout(repository.root)
+    assert "tests/servers/inner.py" in checkout.inputs(suites["left"])
+    assert "tests/servers/inner.py" not in checkout.inputs(suites["right"])
+
+
+def test_each_suite_has_its_turn_in_the_rotation(repository):
+    """Only the suites of the complete run are left out."""
+    first = []
+    for _ in range(3):
+        first.append(repository.queue()[0].suite.name)
+        repository.commit()
+    assert sorted(first) == ["left", "right", "wide"]
+
+
+def test_a_slow_machine_starts_fewer_suites():
+    """A fast one does not start more, since the next suite may not be faster."""
+    slow, fast = Budget(deadline=1_000), Budget(deadline=1_000)
+    slow.observe(expected_seconds=100, actual_seconds=200)
+    fast.observe(expected_seconds=100, actual_seconds=50)
+    assert (slow.allows(400, now=200), slow.allows(401, now=200)) == (True, False)
+    assert (fast.allows(800, now=200), fast.allows(801, now=200)) == (True, False)
+
+
+def test_ci_names_what_it_deferred(repository, simulated, capsys):
+    """Affected suites run while they fit, and the rest are listed by their reason."""
+    repository.write("source/left/code.py", "bug")
+    assert repository.run("ci", "--seconds=250") == 0
+    assert simulated.ran == ["quick", "left"]
+    output = capsys.readouterr().out
+    assert "Deferred, although affected: wide\nDeferred, not affected: right\n" in output
+    assert output.endswith("\n2 passed in 200.00s\n")
+
+
+def test_ci_spends_the_remaining_time_on_other_suites(repository, simulated):
+    """It fails if any of them does."""
+    simulated.failing = {"right"}
+    repository.write("source/left/code.py", "bug")
+    assert repository.run("ci", "--seconds=9999") == 1
+    assert simulated.ran == ["quick", "left", "wide", "right"]
+
+
+def test_the_complete_run_resumes_with_failed_and_changed_suites(repository, simulated):
+    """Without --resume it starts again from the beginning."""
+    simulated.failing = {"right"}
+    assert repository.run("all") == 1
+    assert simulated.ran == ["quick", "wide", "left", "right", "long"]
+    simulated.ran, simulated.failing = [], set()
+    repository.write("source/right/code.py", "fix")
+    assert repository.run("all", "--resume") == 0
+    assert simulated.ran == ["wide", "right"]
+    assert repository.affected() == []
+    simulated.ran = []
+    assert repository.run("all") == 0
+    assert len(simulated.ran) == 5
+
+
+def test_a_partial_run_is_not_recorded(repository, simulated):
+    """Arguments for pytest may have left tests out."""
+    repository.write("source/left/code.py", "bug")
+    assert repository.run("run", "left", "--pytest=-k one") == 0
+    assert "left" in repository.affected()
+
+
+def test_an_unknown_suite_is_refused_before_anything_runs(repository, simulated, capsys):
+    """The error says how to list the suites."""
+    assert repository.run("run", "left", "kafak") == 2
+    assert simulated.ran == []
+    assert 'Suite "kafak" not found. Hint: run make suites' in capsys.readouterr().err
+
+
+RETRIES = """
+@pytest.mark.ray
+@pytest.mark.xdist_group("clusters")
+@pytest.mark.parametrize("name", ["ann@home"])
+def test_slow_once(name):
+    if first_try("slow_once"):
+        raise WaitTimeout
+
+@pytest.mark.ray
+def test_lost_data():
+    assert not first_try("lost_data")
+
+@pytest.mark.ray
+def test_lost_data_then_slow_cleanup():
+    try:
+        assert not first_try("cleanup")
+    finally:
+        raise WaitTimeout
+
+@pytest.mark.release
+def test_long():
+    raise AssertionError
+"""
+
+
+def test_a_timeout_is_retried_and_an_assertion_is_not(repository, capsys):
+    """A timeout during the cleanup after a failed assertion does not hide it."""
+    repository.write("checks/test_right.py", HEADER + RETRIES)
+    assert repository.run("run", "right") == 1
+    assert [repository.tries(name) for name in ("slow_once", "lost_data", "cleanup")] == [2, 1, 1]
+    output = capsys.readouterr().out
+    assert "passed alone): checks/test_right.py::test_slow_once[ann@home]\n" in output
+    assert "\n2 failed, 0 passed, 1 flaky in " in output
+    assert "right" in repository.affected()
+
+
+NO_SECOND_CHANCE = """
+@pytest.mark.ray
+def test_always_slow():
+    first_try("always")
+    raise WaitTimeout
+
+def test_without_a_cluster():
+    if first_try("no_cluster"):
+        raise WaitTimeout
+"""
+
+
+def test_only_cluster_tests_are_retried_and_only_once(repository):
+    """A second timeout is a failure."""
+    repository.write("checks/test_left.py", HEADER + NO_SECOND_CHANCE)
+    assert repository.run("run", "left") == 1
+    assert (repository.tries("always"), repository.tries("no_cluster")) == (2, 1)
+
+
+LEAKS_A_PROCESS = """
+@pytest.fixture
+def server():
+    pathlib.Path("pid").write_text(str(subprocess.Popen(["sleep", "600"]).pid))
+
+def test_server(server):
+    pass
+"""
+
+
+def test_a_pass_is_recorded_with_its_times_and_leaves_no_process(repository):
+    """Fixtures are measured too."""
+    repository.write("checks/test_left.py", HEADER + LEAKS_A_PROCESS)
+    assert repository.run("run", "left") == 0
+    assert repository.affected() == []
+    report = json.loads((repository.root / RESULTS / "left.json").read_text())
+    assert list(report["tests"]) == ["checks/test_left.py::test_server"]
+    assert "server" in report["fixtures"]
+    pid = int((repository.root / "pid").read_text())
+    leaked = [process for process in psutil.process_iter() if process.pid == pid]
+    _, alive = psutil.wait_procs(leaked, timeout=10)
+    assert [process for process in alive if process.status() != psutil.STATUS_ZOMBIE] == []
+
+
+def test_a_slow_test_without_a_suite_fails_the_quick_one(repository, capfd):
+    """Its error says where to add it."""
+    repository.write("checks/test_new.py", HEADER + "def test_forgotten(): pass")
+    assert repository.run("run", "quick") == 1
+    assert (
+        f"belongs to no suite. Hint: add its file to one in {DEFINITIONS}" in capfd.readouterr().out
+    )
+
+
+@pytest.mark.parametrize("source", ["", "import missing_module"], ids=["empty", "broken"])
+def test_a_suite_that_runs_no_test_fails(repository, source):
+    """It is never recorded as a pass."""
+    repository.write("checks/test_left.py", f"# changed\n{source}")
+    assert repository.run("run", "left") == 1
+    assert repository.affected() == ["left"]
