@@ -18,14 +18,7 @@ from tests.installation import Installation, WaitTimeout, installed, wait_until
 from tests.ports import free_port
 from tests.scenarios.support import RECOVERY_S, is_healthy, serving
 from tests.servers.collector import Collector, otlp_collector
-from tests.shop import (
-    FAMILY,
-    PROJECT,
-    Body,
-    prepare_home,
-    request_bodies,
-    write_project,
-)
+from tests.shop import FAMILY, PROJECT, Body, prepare_home, request_bodies, write_project
 
 
 class SharedPlatform:

@@ -11,15 +11,9 @@ import httpx
 import pytest
 
 from tests.installation import Installation, assert_eventually, installed, wait_until
-from tests.scenarios.support import (
-    ALERT_S,
-    stopped,
-)
+from tests.scenarios.support import ALERT_S, stopped
 from tests.servers.fault_proxy import FaultProxy, fault_proxy
 from tests.servers.redis import redis_server
-from tests.shop import (
-    PROJECT,
-)
 from tests.unit.conftest import DEFINITIONS, PROJECT
 
 pytestmark = [

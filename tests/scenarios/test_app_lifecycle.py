@@ -10,9 +10,7 @@ import psutil
 import pytest
 
 from tests.installation import Installation, installed
-from tests.shop import (
-    FAMILY,
-)
+from tests.shop import FAMILY
 
 pytestmark = pytest.mark.timeout(600)
 

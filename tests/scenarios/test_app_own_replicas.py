@@ -9,17 +9,8 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from tests.installation import Installation, wait_until
-from tests.scenarios.support import (
-    RECOVERY_S,
-    change_deployment,
-    haproxy_rows,
-    wait_for,
-)
-from tests.shop import (
-    DEPLOYMENT,
-    FAMILY,
-    Body,
-)
+from tests.scenarios.support import RECOVERY_S, change_deployment, haproxy_rows, wait_for
+from tests.shop import DEPLOYMENT, FAMILY, Body
 from tests.traffic import Traffic
 
 OWN = f"tondo-own-{FAMILY}"

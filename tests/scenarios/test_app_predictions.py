@@ -11,14 +11,8 @@ import orjson
 import pytest
 
 from tests.installation import Installation, assert_eventually, wait_until
-from tests.shop import (
-    DEPLOYMENT,
-    FAMILY,
-    REPLAY_SERVICE,
-    SERVICE,
-    TODAY,
-    Body,
-)
+from tests.scenarios.support import apply, stopped
+from tests.shop import DEPLOYMENT, FAMILY, FEATURES, REPLAY_SERVICE, SERVICE, TODAY, Body
 from tests.traffic import Traffic, ask
 
 PATH = f"/v1/models/{FAMILY}/predict"
@@ -59,6 +53,40 @@ def test_rows_answer_as_they_do_alone(client: httpx.Client, bodies: Sequence[Bod
     together = client.post(PATH, json={"rows": some}).json()
     assert together["predictions"] == pytest.approx(alone, abs=1e-6)
     assert len(set(alone)) > 10, "the features make a difference"
+
+
+@pytest.mark.thorough
+def test_monitors_count_recent_predictions(platform: Installation, bodies: Sequence[Body]) -> None:
+    """The replicas count them, so a check does not wait for the prediction log."""
+    spec = {"family": FAMILY, "rows": "served", "window": "1h", "every": "0s"}
+    for name in ("live", "more"):
+        apply(platform, "Monitor", name, spec)
+    with platform.client() as client:
+        assert ask(client, bodies[0]).status == 200
+        before = platform.data("monitor", "check", "live")["rows"]
+        assert {ask(client, body).status for body in bodies} == {200}
+    result = platform.data("monitor", "check", "live")
+    assert result["rows"] == before + len(bodies)
+    assert result["compared"] == len(result["columns"]) == FEATURES + 1  # and the prediction
+    platform.tondo("monitor", "check", "live", "--act", "--also=more")
+    for name in ("live", "more"):
+        assert platform.api.resource("Monitor", name)["status"]["phase"] in ("Drifted", "Steady")
+        platform.api.delete("Monitor", name)
+
+
+@pytest.mark.thorough
+def test_drift_is_reported(platform: Installation) -> None:
+    """It is on the home page, and is not an outage.
+
+    The 30-day counts have drifted because they were still filling up in the training data.
+    """
+    wait_until(lambda: not stopped(platform, ["drift"]), 60, "no other monitor reports drift")
+    apply(platform, "Monitor", "recent", {"family": FAMILY, "window": "14d", "every": "0s"})
+    platform.tondo("monitor", "check", "recent", "--until", TODAY.isoformat(), "--act")
+    drifted = assert_eventually(lambda: stopped(platform, ["drift"]), 60, "it is on the home page")
+    assert (drifted, stopped(platform)) == ({"Monitor/recent"}, set())
+    platform.api.delete("Monitor", "recent")
+    wait_until(lambda: not stopped(platform, ["drift"]), 60, "the alert has ended")
 
 
 def bad_bodies(body: Body) -> dict[str, tuple[int, Any]]:

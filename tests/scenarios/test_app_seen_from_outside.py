@@ -20,19 +20,8 @@ import pytest
 import yaml
 
 from tests.installation import Installation, assert_eventually, wait_until
-from tests.scenarios.support import (
-    running,
-)
-from tests.shop import (
-    DEPLOYMENT,
-    EVENTS_PATH,
-    FAMILY,
-    SERVICE,
-    STREAM_WORKER,
-    TODAY,
-    Body,
-    order,
-)
+from tests.scenarios.support import running
+from tests.shop import DEPLOYMENT, EVENTS_PATH, FAMILY, SERVICE, STREAM_WORKER, TODAY, Body, order
 from tests.traffic import Traffic
 from tondo.app.lifecycle.observing import known_metrics
 

@@ -9,12 +9,7 @@ import pytest
 
 from tests.installation import Installation, assert_eventually
 from tests.servers.collector import Collector, told
-from tests.shop import (
-    EVENTS_PATH,
-    FAMILY,
-    Body,
-    order,
-)
+from tests.shop import EVENTS_PATH, FAMILY, Body, order
 
 PREDICT, EVENTS = "POST /v1/models/{model}/predict", "POST /v1/sources/{source}/events"
 

@@ -9,14 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.installation import Installation
-from tests.scenarios.support import (
-    wait_for,
-)
-from tests.shop import (
-    DEPLOYMENT,
-    FAMILY,
-    Body,
-)
+from tests.scenarios.support import wait_for
+from tests.shop import DEPLOYMENT, FAMILY, Body
 from tests.traffic import Traffic
 
 pytestmark = pytest.mark.timeout(600)

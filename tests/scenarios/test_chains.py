@@ -10,14 +10,8 @@ import orjson
 import pytest
 
 from tests.installation import REPLICA, Installation, assert_eventually, wait_until
-from tests.scenarios.support import (
-    RECOVERY_S,
-    apply,
-)
-from tests.shop import (
-    FAMILY,
-    Body,
-)
+from tests.scenarios.support import RECOVERY_S, apply
+from tests.shop import FAMILY, Body
 from tests.traffic import Traffic
 
 pytestmark = [pytest.mark.thorough, pytest.mark.disruptive, pytest.mark.timeout(600)]

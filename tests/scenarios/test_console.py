@@ -9,16 +9,8 @@ from playwright.sync_api import Page, expect
 
 from tests.browser import HOME, barriers, browsing, sign_in
 from tests.installation import Installation, assert_eventually
-from tests.scenarios.support import (
-    apply,
-    change_deployment,
-)
-from tests.shop import (
-    FAMILY,
-    FEATURES,
-    PROJECT,
-    Body,
-)
+from tests.scenarios.support import apply, change_deployment
+from tests.shop import FAMILY, FEATURES, PROJECT, Body
 
 PATH = f"{HOME}/deployments/{FAMILY}"
 STAGES = {"shadow": "0s", "steps": [50, 100], "every": "1h", "min_requests": 1}

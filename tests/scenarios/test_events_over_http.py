@@ -7,13 +7,7 @@ from collections import Counter
 import pytest
 
 from tests.installation import Installation
-from tests.shop import (
-    EVENTS_PATH,
-    order,
-    orders_in_lake,
-    orders_in_log,
-    stream_orders,
-)
+from tests.shop import EVENTS_PATH, order, orders_in_lake, orders_in_log, stream_orders
 from tests.traffic import Pushing
 
 pytestmark = pytest.mark.timeout(600)

@@ -9,10 +9,7 @@ from typing import Any
 import pytest
 
 from tests.installation import Installation, wait_until
-from tests.shop import (
-    TODAY,
-    replace_in,
-)
+from tests.shop import TODAY, replace_in
 from tondo.app.projects.starter import make_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]

@@ -14,10 +14,7 @@ from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
 from tests.installation import Installation, wait_until
-from tests.shop import (
-    TODAY,
-    Body,
-)
+from tests.shop import TODAY, Body
 from tests.traffic import Traffic
 from tondo.app.projects.starter import make_project
 

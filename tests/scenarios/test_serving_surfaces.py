@@ -11,10 +11,7 @@ import pytest
 from tritonclient.grpc import InferenceServerClient, InferInput
 
 from tests.installation import Installation
-from tests.shop import (
-    FAMILY,
-    Body,
-)
+from tests.shop import FAMILY, Body
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 

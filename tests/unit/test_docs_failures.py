@@ -56,7 +56,7 @@ FAULTS = {
     "served features are wrong": [
         "unit/test_app_regular_checks::test_served_features_are_checked_every_day"
     ],
-    "data drifts": ["scenarios/test_app_monitors::test_drift_is_reported"],
+    "data drifts": ["scenarios/test_app_predictions::test_drift_is_reported"],
     "a training worker ends": [
         "integration/test_training_on_ray::test_kills_change_nothing_but_the_time",
         "drills/test_machines::test_a_training_machine_and_the_head_may_die",
