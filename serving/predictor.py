@@ -372,12 +372,18 @@ class Predictor:
         waiting.may_wait = True
         return waiting
 
-    async def having(self, desired: DesiredModel) -> Predictor:
+    async def having(
+        self, desired: DesiredModel | None = None, *, wanted: DesiredModel | None = None
+    ) -> Predictor:
         """Loads a model, and returns a predictor that keeps it even if it is evicted meanwhile.
 
         If the model does not load, the new predictor raises the reason when it needs the model, so
-        that the fallback can answer. Raises DeadlinePassed.
+        that the fallback can answer. Raises DeadlinePassed. ``wanted`` is the name that an earlier
+        release had for ``desired``.
         """
+        desired = desired or wanted
+        if desired is None:
+            raise TypeError("having() missing 1 required argument: 'desired'")
         get_other = self._get
         while True:
             model = await load_for(self._models, desired)
@@ -386,9 +392,10 @@ class Predictor:
             if now.key == desired.key:
                 break
             desired = now  # another version was deployed while this one was loaded
+        held_key = desired.key
 
         def get(key: str) -> LoadedModel | None:
-            if key != desired.key:
+            if key != held_key:
                 return get_other(key)
             if isinstance(model, Unavailable):
                 raise copy.copy(model)  # a traceback would keep the request's data in memory

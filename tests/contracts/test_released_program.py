@@ -1,14 +1,17 @@
-"""Programs written for release 0.1 go on working, unchanged."""
+"""Programs written for earlier releases go on working, unchanged."""
 
 from __future__ import annotations
 
+import asyncio
 import importlib.util
 import os
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import orjson
+import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 RELEASED = ROOT / "tests" / "released"
@@ -41,3 +44,14 @@ def test_every_offered_module_is_found() -> None:
 
     names = (RELEASED / "modules.txt").read_text().split()
     assert [name for name in names if importlib.util.find_spec(name) is None] == []
+
+
+@pytest.mark.parametrize("keyword", ["wanted", "desired"])
+def test_a_predictor_loads_a_model_by_either_keyword(keyword: str) -> None:
+    """The parameter of ``Predictor.having`` has one name in format 2, and another in format 3."""
+    from tondo.serving import DesiredModel, Predictor
+
+    cache, model = Mock(loaded=AsyncMock()), DesiredModel("fraud", 1, "path", "digest")
+    predictor = Predictor(Mock(now=lambda: 0), Mock(), Mock(), cache)
+    asyncio.run(predictor.having(**{keyword: model}))
+    cache.loaded.assert_awaited_once_with(model)
