@@ -1,4 +1,4 @@
-"""The public surface: what release 0.1 had is there, and what Python programs may use is listed."""
+"""The public surface of every release still exists; see tests/released/README.md."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import inspect
 import json
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +16,20 @@ import tondo
 import tondo.features
 import tondo.training
 
+pytestmark = pytest.mark.xdist_group("public surface")
+
 RELEASED = Path(__file__).resolve().parents[1] / "released"
 PYTHON = ("features", "lake", "models", "registry")
 KINDS = ("commands", *PYTHON, "routes", "settings")
+LATER_SURFACES = {
+    path.stem.removeprefix("surface-"): json.loads(path.read_text())
+    for path in sorted(RELEASED.glob("surface-v*.json"))
+    if path.name != "surface-v1.json"
+}
+RENAMED = {"tondo.serving.Predictor.having": {"wanted": "desired"}}
+"""Positional parameters that a release renamed. Their old names still work as keywords."""
+FORWARDED = {"tondo.Store.create_set": ("tondo.Store.make_set", "tondo.Store.join")}
+"""Functions that pass ``**kwargs`` on, with the functions whose keywords they accept."""
 
 STORE = {
     *("apply", "audit", "check", "create_set", "decide", "delete", "describe", "diff", "doctor"),
@@ -52,19 +64,93 @@ STORE = {
 }
 
 
-@pytest.fixture(scope="module")
-def today(root: Path) -> dict[str, dict[str, list[str]]]:
-    """The surface as the program of release 0.1 finds it."""
-    found = subprocess.run(
-        [sys.executable, str(RELEASED / "surface.py")],
+def print_surface(root: Path, *script: str) -> Any:
+    """Runs a script that prints the surface of the current code."""
+    process = subprocess.run(
+        [sys.executable, *script],
         cwd=root,
         env={"PYTHONPATH": str(root)},
         capture_output=True,
         text=True,
         check=False,
     )
-    assert found.returncode == 0, found.stderr
-    return dict(json.loads(found.stdout))
+    assert process.returncode == 0, process.stderr
+    return json.loads(process.stdout)
+
+
+@pytest.fixture(scope="module")
+def today(root: Path) -> Any:
+    """The current surface, in the form of format 1."""
+    return print_surface(root, str(RELEASED / "surface.py"))
+
+
+@pytest.fixture(scope="module")
+def current(root: Path) -> Any:
+    """The current surface, in the form of later formats."""
+    surface = print_surface(root, "-m", "tests.released.surface_v2")
+    python = surface["python"]
+    for name, targets in FORWARDED.items():
+        if "**kwargs?" in python[name]:
+            python[name] += [each for target in targets for each in python[target] if "?" in each]
+    return surface
+
+
+def with_current_names(name: str, parameters: list[str]) -> list[str]:
+    """Parameters of a release, in which those that were renamed since have both names."""
+    for old, new in RENAMED.get(name, {}).items():
+        if old in parameters:
+            parameters = [*(new if each == old else each for each in parameters), "*", f"{old}?"]
+    return parameters
+
+
+def breaking_changes(before: list[str], after: list[str], *, is_python: bool) -> Iterator[str]:
+    """Why a call that was valid with one list of parameters may fail with another."""
+    old, new = ([name.removesuffix("?") for name in names] for names in (before, after))
+    yield from (f"{name} was removed" for name in old if name not in new and name != "*")
+    for name in after:
+        # A new optional section may have required keys.
+        section = name.rpartition(".")[0]
+        is_in_new_section = f"{section}?" in after and section not in old
+        if not name.endswith("?") and name not in ("*", *before) and not is_in_new_section:
+            yield f"{name} is now required"
+    positional = old[: old.index("*")] if "*" in old else old
+    if is_python and new[: len(positional)] != positional:
+        yield f"the positional parameters were {positional}"
+
+
+@pytest.mark.parametrize(
+    ("release", "kind"),
+    [(release, kind) for release, kinds in LATER_SURFACES.items() for kind in kinds],
+)
+def test_calls_written_for_a_release_are_still_valid(current: Any, release: str, kind: str) -> None:
+    """Nothing is removed, reordered or newly required."""
+    problems = []
+    for name, before in LATER_SURFACES[release][kind].items():
+        if name in current[kind]:
+            changes = breaking_changes(
+                with_current_names(name, before), current[kind][name], is_python=kind == "python"
+            )
+            problems += [f"{name}: {change}" for change in changes]
+        else:
+            problems.append(f"{name} was removed")
+    assert not problems, "\n".join(problems)
+
+
+@pytest.mark.parametrize(
+    ("after", "is_breaking"),
+    [
+        (["a", "b?", "d?", "*", "c?", "e?"], False),
+        (["a?", "b?", "c?"], False),
+        (["a", "b?"], True),
+        (["a", "b", "*", "c?"], True),
+        (["a", "b?", "*", "c?", "d"], True),
+        (["a", "d?", "b?", "*", "c?"], True),
+        (["a", "*", "b?", "c?"], True),
+    ],
+)
+def test_breaking_changes_are_told_from_additions(after: list[str], is_breaking: bool) -> None:
+    """Optional parameters may be added at the end; all else that affects a caller is reported."""
+    assert any(breaking_changes(["a", "b?", "*", "c?"], after, is_python=True)) == is_breaking
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -1,0 +1,243 @@
+"""Runs the servers of an installation in this process, without Ray or a Kafka broker.
+
+This is the only module of the release tests that imports internal modules. When those move, update
+the imports here; the recorded files never change.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import AbstractContextManager, asynccontextmanager, closing
+from importlib import import_module
+from typing import Any
+from unittest.mock import Mock, patch
+
+from tondo.app.platform.compose import open_platform
+
+FIRST_MESSAGE_AT = 1_798_243_200_000_000
+"""2026-12-26T00:00:00Z, in µs."""
+
+
+def run_command(arguments: Sequence[str]) -> int:
+    """Runs ``tondo`` and returns its exit code."""
+    from tondo.app.cli import run
+
+    return run(arguments)
+
+
+def skip_port_checks() -> AbstractContextManager[Any]:
+    """Keeps ``tondo doctor`` from probing the ports of this machine."""
+    return patch("tondo.app.lifecycle.doctor.is_free", return_value=True)
+
+
+def command_tree() -> Any:
+    """The root of the command line, as a Click group."""
+    import typer
+
+    from tondo.app.cli import app
+
+    return typer.main.get_command(app)
+
+
+def remote_class() -> type[Any]:
+    """The class of what ``tondo.connect()`` returns."""
+    from tondo.app.surface.remote import Remote
+
+    return Remote
+
+
+def setting_variables() -> dict[str, str]:
+    """The key of each setting, by its environment variable."""
+    from tondo.app.platform.settings import variables
+
+    return variables()
+
+
+def resource_schemas() -> dict[str, Any]:
+    """The JSON Schema of the spec of each kind that users write in YAML."""
+    from tondo.app.control.resources import WRITTEN
+    from tondo.app.control.specs import SPECS
+
+    return {kind: SPECS[kind].model_json_schema() for kind in WRITTEN}
+
+
+def gateway_config_keys(config: Mapping[str, Any]) -> set[tuple[str, str]]:
+    """Every key that the gateway looks for in a configuration, with the path of its section."""
+    from tondo.genai_gateway.config import read_config
+    from tondo.genai_gateway.reading import Fields
+
+    keys = set()
+
+    def traced(method: Any) -> Any:
+        def read(fields: Fields, name: str, *args: Any, **kwargs: Any) -> Any:
+            keys.add((fields.where, name))
+            return method(fields, name, *args, **kwargs)
+
+        return read
+
+    names = {
+        "any",
+        "each",
+        "flag",
+        "inner",
+        "integer",
+        "items",
+        "mapping",
+        "named",
+        "number",
+        "text",
+    }
+    readers = {name: traced(method) for name, method in vars(Fields).items() if name in names}
+    with patch.multiple(Fields, **readers):
+        read_config(config)
+    return keys
+
+
+def service_routes() -> list[str]:
+    """The methods and paths of the prediction service."""
+    from tondo.serving.web.routes import ROUTES
+
+    return [f"{route.method} {route.path}" for route in ROUTES]
+
+
+def gateway_routes() -> list[str]:
+    """The methods and paths of the gateway."""
+    from tondo.genai_gateway.errors import GatewayError
+    from tondo.genai_gateway.http import PREFIX
+    from tondo.genai_gateway.surfaces import registry
+
+    routes = [f"POST {PREFIX}{path}" for path in registry._POST]
+    for path in ("/health", "/healthz", "/v1/models", "/v1/models/{model}"):
+        try:
+            registry.endpoint_of("GET", path)
+        except GatewayError:
+            continue
+        routes.append(f"GET {PREFIX}{path}")
+    return routes
+
+
+def control_api_app() -> Any:
+    """The control API, as an ASGI application."""
+    from tondo.app.api.application import build_app
+
+    return build_app(open_platform())
+
+
+@asynccontextmanager
+async def control_api() -> AsyncIterator[Any]:
+    """Runs the control API."""
+    yield control_api_app()
+
+
+@asynccontextmanager
+async def prediction_service() -> AsyncIterator[Any]:
+    """Runs a replica with the models that the home says it should serve."""
+    from tondo.app.lifecycle.replica import make_replica
+
+    with closing(make_replica(open_platform(), Mock())) as replica:
+        replica.start()
+        yield replica.http
+
+
+@asynccontextmanager
+async def gateway() -> AsyncIterator[Any]:
+    """Runs a replica of the gateway."""
+    from tondo.app.gateway.assembly import make_gateway
+    from tondo.app.gateway.home import LlmHome
+    from tondo.genai_gateway.clock import SystemClock
+    from tondo.genai_gateway.money.sqlite import SqliteLedger
+
+    platform = open_platform()
+    with closing(SqliteLedger(SystemClock(), LlmHome.of(platform).ledger)) as ledger:
+        app = make_gateway(platform, "replica", ledger, Mock())
+        try:
+            yield app
+        finally:
+            await app.close()
+
+
+def reconcile() -> None:
+    """Runs the control loop against an in-memory cluster, which saves what replicas serve."""
+    from tondo.app.control.plane import ControlPlane
+    from tondo.app.control.progress import Verdict
+    from tondo.app.control.world import MemoryWorld
+
+    platform = open_platform()
+    plane = ControlPlane(
+        platform.catalog_writer("control"),
+        platform.gallery_writer("control"),
+        platform.artifacts(),
+        MemoryWorld(),
+        lambda family, candidate: Verdict(),
+        clock=platform.clock,
+        state_file=platform.home.serving_state,
+    )
+    with closing(plane):
+        plane.step()
+        plane.step()
+
+
+def add_prompt_evaluation(prompt: str) -> None:
+    """Stores scores for the first version of a prompt, as ``tondo llm evaluate`` does."""
+    from tondo.app.gateway.assembly import open_runs
+
+    platform = open_platform()
+    runs = open_runs(platform)
+    run_class = import_module(type(runs).__module__).EvaluationRun  # moved between releases
+    runs.add(run_class(prompt, 1, "measure", platform.clock.now(), (1.0, 0.5), 0, "echo"))
+
+
+class FakeTopic:
+    """Stands in for the Kafka client of a topic with one partition and ``size`` visits."""
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.started_at = self.offset = 0
+
+    def describe(self) -> tuple[str, int]:
+        """The id of the topic and the number of its partitions."""
+        return "topic-id", 1
+
+    def go_to(self, positions: Mapping[int, int]) -> None:
+        """Seeks to an offset."""
+        self.started_at = self.offset = positions[0]
+
+    def read(self, limit: int, seconds: float) -> list[Any]:
+        """The remaining messages."""
+        message = import_module("tondo.features.stream.topics.conversion").Message
+        offsets, self.offset = range(self.offset, self.size), self.size
+        messages = []
+        for offset in offsets:
+            visit = {"visit": f"v{offset}", "customer": "c1", "visited_at": "2026-12-26T00:00:00Z"}
+            value = json.dumps(visit).encode()
+            messages.append(message(0, offset, FIRST_MESSAGE_AT + offset, False, b"", value))
+        return messages
+
+    def is_at_end(self) -> bool:
+        """Whether every message has been read."""
+        return self.offset == self.size
+
+    def show(self, positions: Mapping[int, int]) -> None:
+        """Ignores committed offsets, so that only the home knows the position."""
+
+    def close(self) -> None:
+        """Does nothing."""
+
+
+def consume_topic(source_name: str, size: int) -> dict[str, int]:
+    """Reads a source's topic to its end, and processes the new events."""
+    feeds = import_module("tondo.app.streaming.feeds")
+    from tondo.app.streaming.processors import processors_here
+
+    platform, topic = open_platform(), FakeTopic(size)
+    (source,) = (each for each in platform.library().sources() if each.name == source_name)
+    with (
+        patch.object(feeds, "kafka_topic", return_value=topic),
+        closing(feeds.open_feed(str(platform.home.root), 0, source)) as feed,
+    ):
+        copied = feed.step()
+    for processor, end in processors_here(platform, source):
+        processor.catch_up(end, 0)
+        processor.land()
+    return {"startedAt": topic.started_at, "copied": copied}
