@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.installation import REPLICA, Installation, wait_until
+from tests.installation import REPLICA, Installation, assert_eventually, wait_until
 from tests.scenarios.support import ALERT_S, RECOVERY_S, remote_team, stopped
 from tests.shop import STREAM_WORKER, Body
 from tests.traffic import Traffic
@@ -74,11 +74,11 @@ def test_a_team_elsewhere_does_all_its_work(
     deploy_and_train(team)
     too_much = {"rows": list(islice(cycle(bodies), 10_000))}
     with Traffic(platform, [too_much], connections=8, pause_s=0) as others:
+        assert_eventually(lambda: 503 in {a.status for a in others.answers}, 60, "load is shed")
         assert "orders.csv" in team.tondo("features", "preview", "data/orders.csv")
         team.tondo("models", "promote", "away.returns:2", "--force", "--reason", "a test")
         team.tondo("wait", "Deployment/returns", "--for", "Steady")
         assert 0 < team.data("predict", "returns", "--json", ASKED)["predictions"][0] < 1
-    assert 503 in {answer.status for answer in others.answers}
     team.tondo("rollout", "undo", "returns", "--reason", "a test")
     assert team.data("models", "show", "away.returns")["version"] == 1
     done = team.run(team.python, "-c", NOTEBOOK)
