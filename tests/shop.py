@@ -35,8 +35,8 @@ store = tondo.open()
 store.apply(".")
 for source in ("orders", "returns"):
     store.ingest(source, f"data/{{source}}.csv")
-for rounds in (12, 16, 20):
-    store.train("{FAMILY}", local=True, rounds=rounds, baselines="none")
+for depth in (2, 3, 4):
+    store.train("{FAMILY}", local=True, rounds=12, max_depth=depth, baselines="none")
 store.promote("{FAMILY}:1")
 for view in ("buying", "returning"):
     store.materialize(view)
