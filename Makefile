@@ -83,7 +83,7 @@ suites: setup ## list the suites, and which of them your changes affect
 test-ray: setup ## short for make test SUITE=newest-ray
 	@$(SUITES) run newest-ray --pytest="$$PYTEST"
 
-fuzz: setup ## short for make test SUITE=fuzz
+fuzz: setup ## short for make test SUITE=fuzz; search longer with EXAMPLES=1000
 	@$(SUITES) run fuzz --pytest="$$PYTEST"
 
 # The locked packages with the newest Ray. It is rebuilt each time, since Ray may have had a release.

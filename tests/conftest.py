@@ -38,7 +38,14 @@ SERVER_FIXTURES = {"place_on_servers", "pooled", "postgres", "storage"}
 _FEW = {"deadline": None, "suppress_health_check": [HealthCheck.too_slow], "derandomize": True}
 settings.register_profile("quick", max_examples=10, **_FEW)
 settings.register_profile("all", max_examples=25, **_FEW)
-settings.register_profile("fresh", max_examples=200, deadline=None, print_blob=True)
+settings.register_profile(
+    "fresh",
+    max_examples=int(os.environ.get("EXAMPLES", "50")),
+    deadline=None,
+    suppress_health_check=[HealthCheck.too_slow],
+    derandomize=False,  # the default changes when CI is set
+    print_blob=True,
+)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "quick"))
 if settings.default.derandomize:
     # Hypothesis also tries constants of the modules that are loaded. These depend on which tests

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import shlex
+import signal
 import sys
 import time
 from collections.abc import Iterable, Mapping, Sequence
@@ -165,4 +166,6 @@ def _print_summary(results: Sequence[Result]) -> None:
 
 
 if __name__ == "__main__":
+    # Exit by an exception, so that a cancelled run still stops the processes that it started.
+    signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
     sys.exit(main(sys.argv[1:]))
