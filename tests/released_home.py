@@ -1,4 +1,4 @@
-"""A home that commit 20a473e wrote, with a project, data, and two versions of a model."""
+"""The homes that releases wrote, each with a project, data and models."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from pathlib import Path
 RELEASED = Path(__file__).parent / "released"
 
 
-def unpacked(folder: Path) -> Path:
-    """The project of the archive, with its home inside."""
-    with tarfile.open(RELEASED / "home-v1.tar.xz") as archive:
+def unpacked(folder: Path, version: int = 1) -> Path:
+    """Unpacks the archive of a format; returns the project that has the home inside."""
+    with tarfile.open(RELEASED / f"home-v{version}.tar.xz") as archive:
         archive.extractall(folder, filter="data")
     return folder / "shop"
