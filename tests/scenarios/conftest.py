@@ -79,11 +79,6 @@ def _wait_until_healthy(installation: Installation, body: Body) -> None:
 _SHARED = SharedPlatform()
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    """Registers the mark."""
-    config.addinivalue_line("markers", "disruptive: kills, restarts or overloads the platform")
-
-
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Runs disruptive tests in a row, so that one platform is enough for them."""
     items.sort(key=_is_disruptive)
