@@ -38,7 +38,11 @@ def staged(platform: Installation, movable: None) -> Iterator[None]:
 @pytest.fixture
 def fresh(platform: Installation, served: int) -> int:
     """A version that was never served: others return without stages."""
-    return int(platform.data("train", FAMILY, "--local", "--set", "baselines=none")["version"])
+    # With the champion's depth it scores as well as the champion, so the gate does not hold it.
+    settings = ("--set=rounds=13", "--set=max_depth=2", "--set=baselines=none")
+    run = platform.data("train", FAMILY, "--local", *settings)
+    assert not run.get("held")
+    return int(run["version"])
 
 
 def test_a_new_version_is_promoted_paused_and_taken_back(
