@@ -133,7 +133,12 @@ def test_make_lists_every_target(root: Path) -> None:
 
 @pytest.mark.parametrize(
     ("target", "runs"),
-    [("demo", "tondo demo"), ("test", "tests.suites run quick"), ("bench", "tondo bench"), ("check", "mypy")],
+    [
+        ("demo", "tondo demo"),
+        ("test", "tests.suites run quick"),
+        ("bench", "tondo bench"),
+        ("check", "mypy"),
+    ],
 )
 def test_make_runs_what_it_says(root: Path, target: str, runs: str) -> None:
     """A target of the Makefile ends in the command that the README promises."""

@@ -170,6 +170,7 @@ def test_a_worker_waits_for_what_it_needs(tmp_path: Path) -> None:
         ray.kill(actor, no_restart=True)
 
 
+@pytest.mark.thorough
 def test_a_cut_by_a_clock_that_is_ahead_misses_nothing(platform: Platform, worker: Any) -> None:
     """Events from after the cut count, though the clock of the command was past them already."""
     address = ray.get_runtime_context().gcs_address

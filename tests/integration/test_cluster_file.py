@@ -15,6 +15,7 @@ from tests.installation import ROOT
 from tests.servers.storage import storage_server
 
 
+@pytest.mark.thorough
 def test_aws_accepts_the_machines_of_the_cluster_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -152,6 +152,7 @@ def post(url: str, body: Any, key: str = KEY) -> httpx.Response:
 
 
 @pytest.mark.newest_ray
+@pytest.mark.thorough
 def test_requests_reach_the_gateway_through_serve(url: str) -> None:
     """Whole answers, streams and errors come through HAProxy as they are."""
     whole = post(url, chat("hello", model="echo"))
@@ -163,6 +164,7 @@ def test_requests_reach_the_gateway_through_serve(url: str) -> None:
     assert post(url, chat(), "wrong").json()["error"]["code"] == "invalid_api_key"
 
 
+@pytest.mark.thorough
 def test_a_limit_holds_over_all_replicas(url: str) -> None:
     """Six requests a minute are six, though two replicas answer in turn."""
     if time.time() % 60 > 45:
@@ -173,6 +175,7 @@ def test_a_limit_holds_over_all_replicas(url: str) -> None:
     assert set(codes) == {200, 429}
 
 
+@pytest.mark.thorough
 def test_a_stream_comes_word_by_word(url: str, upstream: SlowServer) -> None:
     """The first words are here while the model still writes."""
     upstream.finish.clear()

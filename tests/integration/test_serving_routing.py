@@ -227,6 +227,7 @@ def haproxies() -> dict[float, psutil.Process]:
 
 
 @pytest.mark.newest_ray
+@pytest.mark.thorough
 def test_a_killed_haproxy_is_soon_back(serve_url: str, request: pytest.FixtureRequest) -> None:
     """With all routes and rules, also if it has just taken over because of a new application."""
     from ray import serve

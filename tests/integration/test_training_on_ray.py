@@ -68,6 +68,7 @@ def test_kills_change_nothing_but_the_time(job: TrainingJob, tmp_path: Path, kil
 
 
 @pytest.mark.newest_ray
+@pytest.mark.thorough
 def test_a_notice_costs_no_round(job: TrainingJob, tmp_path: Path) -> None:
     """If a worker is told to end, all save a checkpoint, although none is due, and others go on.
 

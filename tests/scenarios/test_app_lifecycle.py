@@ -22,6 +22,7 @@ def test_up_again_is_nothing_to_do(platform: Installation) -> None:
     assert {process.pid for process in platform.processes()} >= before
 
 
+@pytest.mark.thorough
 def test_commands_are_no_jobs(platform: Installation) -> None:
     """Ray's dashboard lists what was submitted, and none of the commands that connected."""
 
@@ -75,6 +76,7 @@ def test_the_same_file_again_is_nothing_to_do(platform: Installation) -> None:
     assert platform.data("features", "ingest", "returns", file)["rows"] == 0
 
 
+@pytest.mark.thorough
 def test_apply_again_is_nothing_to_do(platform: Installation) -> None:
     """The same project again exits 0 and says so."""
     assert platform.tondo("apply", ".", "--yes").startswith("nothing to do: ")
@@ -82,6 +84,7 @@ def test_apply_again_is_nothing_to_do(platform: Installation) -> None:
 
 
 @pytest.mark.parametrize("variable", ["TONDO_HTTP_PORT", "TONDO_RAY_PORT"])
+@pytest.mark.thorough
 def test_a_taken_port_stops_up(tmp_path: Path, variable: str) -> None:
     """``up`` exits 1, names the port, its holder and its setting, and leaves nothing running."""
     with installed(tmp_path) as other, socket.socket() as taken:

@@ -105,6 +105,7 @@ def test_metrics_tell_what_happens(
     )
 
 
+@pytest.mark.thorough
 def test_rays_panels_count_every_prediction(
     platform: Installation, served: int, bodies: Sequence[Body]
 ) -> None:

@@ -13,6 +13,7 @@ from tests.traffic import Pushing
 pytestmark = pytest.mark.timeout(600)
 
 
+@pytest.mark.thorough
 def test_files_go_through_a_stream_that_is_pushed_to(platform: Installation) -> None:
     """``features ingest --stream`` and pushes share the partition; a bad event is told why."""
     with Pushing(platform, "QF") as pushing:

@@ -249,7 +249,7 @@ def plain(column: pa.ChunkedArray) -> list[Any]:
 @pytest.mark.parametrize(
     ("suffix", "out", "refs", "inclusive"),
     [
-        (".csv", "out.parquet", "advice", False),
+        pytest.param(".csv", "out.parquet", "advice", False, marks=pytest.mark.thorough),
         pytest.param(".parquet", "out.arrow", "advice", True, marks=pytest.mark.thorough),
         pytest.param(".ndjson", "out.csv", "advice", False, marks=pytest.mark.thorough),
         (".csv", "out.parquet", "recent:*,habits:visits,offers:discount", True),
@@ -276,6 +276,7 @@ def test_a_join_gives_what_the_oracle_gives(
     assert len({json.dumps(answer, default=str) for answer in answers["habits__visits"]}) > 5
 
 
+@pytest.mark.thorough
 def test_the_same_join_gives_the_same_bytes(shop: Shop, tmp_path: Path) -> None:
     """Only spine, definitions and snapshots decide what is written; -o json names the snapshots."""
     spine = write_spine(tmp_path, ".parquet")
@@ -387,6 +388,7 @@ def test_an_empty_spine_gives_its_columns(shop: Shop, tmp_path: Path) -> None:
     assert "friend__visits" in found.column_names
 
 
+@pytest.mark.thorough
 def test_text_from_other_files_has_many_dictionaries(shop: Shop, tmp_path: Path) -> None:
     """Keys that Parquet keeps as dictionaries, another one in each row group, are answered."""
     table = spine_table(spine_rows())

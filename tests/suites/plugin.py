@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import json
 import subprocess
 import time
@@ -17,6 +18,7 @@ from tests.installation import WaitTimeout
 from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
 
 _TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
+_ALLOCATIONS_PER_COLLECTION = 50_000
 _ORPHAN = pytest.StashKey[bool]()
 _FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
 
@@ -28,7 +30,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Starts the report. With xdist, the controller writes it for all workers."""
+    """Tunes the process, and starts the report, which the controller writes for all workers."""
+    # A test process holds millions of objects of libraries, which the garbage collector would
+    # otherwise scan again and again.
+    gc.set_threshold(_ALLOCATIONS_PER_COLLECTION)
     config.stash[_FIXTURE_SECONDS] = Counter()
     path = config.getoption("--suite-report")
     if path and not hasattr(config, "workerinput"):

@@ -97,6 +97,7 @@ class Day(ControlBench):
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.release) for n in (1, 2))])
+@pytest.mark.thorough
 def test_each_fault_of_a_day_is_told_and_resolved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:

@@ -20,6 +20,7 @@ def shop(tondo: Tondo, monkeypatch: pytest.MonkeyPatch) -> Path:
     return folder
 
 
+@pytest.mark.thorough
 def test_only_the_best_trial_is_registered(tondo: Tondo, shop: Path, tondo_home: Path) -> None:
     """One version has the settings of the first in the ranked table, which lies in its run."""
     for name in ("orders", "returns"):
