@@ -13,7 +13,7 @@ from uuid import uuid4
 
 import httpx
 
-from tests.installation import wait_until
+from tests.installation import assert_eventually, wait_until
 from tests.shop import EVENTS_PATH, FAMILY, Body, order
 
 
@@ -59,11 +59,14 @@ class Traffic:
             thread.start()
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         """Ends after the requests in flight."""
         self._stop.set()
         for thread in self._threads:
             thread.join()
+        # After a timeout the test never checks for failed requests, and a retry would hide them.
+        if kind is not None and not issubclass(kind, AssertionError | KeyboardInterrupt):
+            assert self.failures == {}
 
     def goes_on(self, more: int = 100, seconds: float = 120) -> None:
         """Waits for so many more answers."""
@@ -77,7 +80,7 @@ class Traffic:
             last = self.answers[-in_a_row:]
             return len(last) == in_a_row and {answer.version for answer in last} == {version}
 
-        wait_until(alone, seconds, f"{in_a_row} answers in a row by version {version}")
+        assert_eventually(alone, seconds, f"{in_a_row} answers in a row by version {version}")
 
     @property
     def failures(self) -> dict[str, int]:
