@@ -73,7 +73,7 @@ def test_every_suite_fits_into_ci():
         ("tests/servers/cassandra.py", "cassandra"),
         ("features/stream/kafka/log.py", "kafka"),
         ("hatch_build.py", "package"),
-        ("app/lifecycle/rollouts.py", "browser"),
+        ("app/lifecycle/rollouts.py", "outages"),
         ("genai_gateway/providers/openai.py", "language-models"),
         ("configs/haproxy.cfg", "recovery"),
         ("docs/serving.md", "manual"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 import shlex
 import signal
 import sys
@@ -10,7 +11,7 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from tests.suites.changes import RECORD, Checkout, Pass, read_passes, record_pass
+from tests.suites.changes import RECORD, Checkout, Pass, read_passes, record_pass, revoke_pass
 from tests.suites.definitions import QUICK, ROOT, Suite, load_suites
 from tests.suites.runner import RESULTS, Result, run_suite
 from tests.suites.schedule import Budget, candidates
@@ -65,18 +66,20 @@ def _choose(root: Path, suites: Mapping[str, Suite], names: Iterable[str]) -> li
 
 
 def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Result:
-    """Runs a suite, and records it if all of its tests ran and passed."""
+    """Runs a suite. It counts as passed only if all of its tests ran and passed."""
     print(f"\n=== {suite.name}: {suite.about}", flush=True)
     checkout = Checkout(root)
     digest = checkout.digest(suite)  # before the run, in case files are edited meanwhile
     result = run_suite(checkout, suite, pytest_arguments)
     # A suite whose server is missing skips its tests. Only the quick one has optional tests.
-    incomplete = pytest_arguments or (result.skipped and suite.name != QUICK)
-    if not result.failed and not incomplete:
-        latest = Pass(digest, round(result.seconds))
-        record_pass(root / _PROGRESS, suite.name, latest)
-        if suite.name != QUICK:  # it always runs, so an everyday `make test` changes no file
-            record_pass(root / RECORD, suite.name, latest)
+    skipped = result.skipped and suite.name != QUICK
+    incomplete = skipped or pytest_arguments or os.environ.get("PYTEST_ADDOPTS")
+    # The quick suite always runs, so an everyday `make test` need not change a tracked file.
+    for record in [_PROGRESS] if suite.name == QUICK else [_PROGRESS, RECORD]:
+        if result.failed:
+            revoke_pass(root / record, suite.name)
+        elif not incomplete:
+            record_pass(root / record, suite.name, Pass(digest, round(result.seconds)))
     return result
 
 
@@ -94,7 +97,7 @@ def _run_all(root: Path, suites: Mapping[str, Suite], resume: bool) -> list[Resu
             result.failed.append(f"{result.skipped} tests were skipped, so the run is incomplete")
         results.append(result)
     # CI compares its own time for the quick suite with this one, to see how fast its machine is.
-    if quick := read_passes(root / _PROGRESS).get(QUICK):
+    if (quick := read_passes(root / _PROGRESS).get(QUICK)) and quick.digest:
         record_pass(root / RECORD, QUICK, quick)
     if any(result.failed for result in results):
         print("\nTo run only the suites that have not passed: make test-all RESUME=1")

@@ -47,6 +47,12 @@ def record_pass(path: Path, name: str, latest: Pass) -> None:
     draft.replace(path)
 
 
+def revoke_pass(path: Path, name: str) -> None:
+    """Makes a suite count as affected until it passes again. Its time is kept as an estimate."""
+    if earlier := read_passes(path).get(name):
+        record_pass(path, name, Pass(digest="", seconds=earlier.seconds))
+
+
 class Checkout:
     """The files of a Git working tree, including changes that are not committed."""
 

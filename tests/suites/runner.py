@@ -93,7 +93,7 @@ def _pytest(root: Path, suite: Suite, python: str, arguments: list[str], name: s
     path.unlink(missing_ok=True)
     run_id = uuid4().hex
     command = [python, "-m", "pytest", f"--suite={suite.name}", f"--suite-report={path}"]
-    environment = {"HYPOTHESIS_PROFILE": suite.examples, **os.environ, _RUN_ID: run_id}
+    environment = {**os.environ, "HYPOTHESIS_PROFILE": suite.examples, _RUN_ID: run_id}
     try:
         status = subprocess.call([*command, "--durations=5", *arguments], cwd=root, env=environment)
     finally:

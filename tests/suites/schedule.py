@@ -29,7 +29,8 @@ def candidates(
     """Returns the suites that CI may run after the quick one, most urgent first.
 
     Affected suites come first: the most recently changed, and among those the most specific. The
-    others follow in a rotation that starts one suite further on with each commit.
+    others follow in a rotation that starts one suite further on with each commit. The affected
+    suite that is next in the rotation moves up to second place.
     """
     eligible = [suite for suite in suites if suite.name != QUICK and not suite.complete_only]
     start = checkout.revision() % len(eligible)
@@ -44,10 +45,13 @@ def candidates(
     def urgency(candidate: Candidate) -> tuple[int, int]:
         return checkout.age(candidate.suite), len(checkout.inputs(candidate.suite))
 
-    return [
-        *sorted((candidate for candidate in rotation if candidate.affected), key=urgency),
-        *(candidate for candidate in rotation if not candidate.affected),
-    ]
+    affected_suites = [candidate for candidate in rotation if candidate.affected]
+    queue = sorted(affected_suites, key=urgency)
+    # If more suites are affected than fit, urgency alone would defer the same ones every time.
+    if queue and queue[0] is not affected_suites[0]:
+        queue.remove(affected_suites[0])
+        queue.insert(1, affected_suites[0])
+    return queue + [candidate for candidate in rotation if not candidate.affected]
 
 
 @dataclass

@@ -113,7 +113,8 @@ class Repository:
 def repository(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.delenv("WORKERS", raising=False)
+    for variable in ("WORKERS", "PYTEST_ADDOPTS"):
+        monkeypatch.delenv(variable, raising=False)
     return Repository(tmp_path)
 
 
@@ -162,7 +163,18 @@ def test_the_latest_change_comes_before_older_ones(repository):
     for name in ("left", "right"):
         repository.write(f"source/{name}/code.py", "bug")
         repository.commit()
-    assert repository.affected() == ["right", "wide", "left"]
+    assert repository.affected()[0] == "right"
+
+
+def test_affected_suites_take_turns_in_second_place(repository):
+    """Otherwise the least urgent would never run while there is time for only two."""
+    for name in ("left", "right"):
+        repository.write(f"source/{name}/code.py", "bug")
+    early = set()
+    for _ in range(3):
+        repository.commit()
+        early.update(repository.affected()[:2])
+    assert early == {"left", "right", "wide"}
 
 
 def test_support_code_affects_the_suites_that_import_it(repository):
@@ -226,10 +238,19 @@ def test_the_complete_run_resumes_with_failed_and_changed_suites(repository, sim
     assert len(simulated.ran) == 5
 
 
-def test_a_partial_run_is_not_recorded(repository, simulated):
+def test_a_failure_revokes_an_earlier_pass(repository, simulated):
+    """The suite is affected again, although none of its inputs has changed."""
+    simulated.failing = {"left"}
+    assert repository.run("run", "left") == 1
+    assert repository.affected() == ["left"]
+
+
+def test_a_partial_run_is_not_recorded(repository, simulated, monkeypatch):
     """Arguments for pytest may have left tests out."""
     repository.write("source/left/code.py", "bug")
     assert repository.run("run", "left", "--pytest=-k one") == 0
+    monkeypatch.setenv("PYTEST_ADDOPTS", "--last-failed")
+    assert repository.run("run", "left") == 0
     assert "left" in repository.affected()
 
 
