@@ -165,9 +165,8 @@ def test_a_bad_file_on_ray_leaves_nothing_behind(lake: IcebergLake, tmp_path: Pa
     assert not list(root.rglob("*.parquet"))
 
 
-@pytest.mark.parametrize(
-    "as_file", [pytest.param(False, marks=pytest.mark.thorough), True], ids=["table", "file"]
-)
+@pytest.mark.parametrize("as_file", [False, True], ids=["table", "file"])
+@pytest.mark.thorough
 def test_the_join_on_ray_is_the_join_in_one_process(
     lake: IcebergLake, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, as_file: bool
 ) -> None:

@@ -249,12 +249,13 @@ def plain(column: pa.ChunkedArray) -> list[Any]:
 @pytest.mark.parametrize(
     ("suffix", "out", "refs", "inclusive"),
     [
-        pytest.param(".csv", "out.parquet", "advice", False, marks=pytest.mark.thorough),
-        pytest.param(".parquet", "out.arrow", "advice", True, marks=pytest.mark.thorough),
-        pytest.param(".ndjson", "out.csv", "advice", False, marks=pytest.mark.thorough),
+        (".csv", "out.parquet", "advice", False),
+        (".parquet", "out.arrow", "advice", True),
+        (".ndjson", "out.csv", "advice", False),
         (".csv", "out.parquet", "recent:*,habits:visits,offers:discount", True),
     ],
 )
+@pytest.mark.thorough
 def test_a_join_gives_what_the_oracle_gives(
     shop: Shop, tmp_path: Path, suffix: str, out: str, refs: str, inclusive: bool
 ) -> None:

@@ -154,6 +154,7 @@ def test_an_agent_loads_and_joins_rows(url: str) -> None:
     assert "spendings" in wrong
 
 
+@pytest.mark.thorough
 def test_an_agent_starts_the_command(tondo: Tondo, applied: Any) -> None:
     """On the platform's machine it needs no key, and works for whoever started it."""
     home = str(open_platform().home.root)

@@ -49,6 +49,7 @@ def log_served(version: int) -> None:
     create_table(lake, table_name("shop.fraud"), pa.table(log))
 
 
+@pytest.mark.thorough
 def test_a_changed_unit_does_not_beat_the_champion(tondo: Any, shop: Path) -> None:
     """Its metrics stay what they were, whether rows are joined or were served in the new unit."""
     model = shop / "models" / "fraud" / "model.py"

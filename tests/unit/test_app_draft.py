@@ -98,6 +98,7 @@ def test_related_tables_become_features(tondo: Tondo, tmp_path: Path) -> None:
     check(tondo, tmp_path / "shop")
 
 
+@pytest.mark.thorough
 def test_a_forecast_reads_what_was_known_before(tondo: Tondo, tmp_path: Path) -> None:
     """Of each series, which here has two keys; values of the same row are not known yet."""
     sales(tmp_path)
@@ -110,6 +111,7 @@ def test_a_forecast_reads_what_was_known_before(tondo: Tondo, tmp_path: Path) ->
     check(tondo, tmp_path / "plan")
 
 
+@pytest.mark.thorough
 def test_a_plain_table_is_split_at_random(tondo: Tondo, tmp_path: Path) -> None:
     """Its names become those of features."""
     flowers(tmp_path)

@@ -345,6 +345,7 @@ def test_processes_that_answer_forget_the_entity(
     assert told == ["the others stopped", "0 records waited"]
 
 
+@pytest.mark.thorough
 def test_backups_forget_the_entity(platform: Platform, tondo: Tondo, tmp_path: Path) -> None:
     """Each that was made here and is still there, and none is lost for it; others are named."""
     folder, gone = tmp_path / "backups", tmp_path / "unmounted"

@@ -72,10 +72,11 @@ LIST = '"last_3": last(col("amount"), k=3), '
 @pytest.mark.parametrize(
     ("feature", "names", "order"),
     [
-        pytest.param(LIST, None, [0, 1], marks=pytest.mark.thorough),
+        (LIST, None, [0, 1]),
         (LIST, ["spending__count_3h", "spending__mean_3h"], [1, 0]),
     ],
 )
+@pytest.mark.thorough
 def test_a_model_from_elsewhere_becomes_a_version_that_predicts(
     tondo: Any, shop: Path, tmp_path: Path, feature: str, names: list[str] | None, order: list[int]
 ) -> None:

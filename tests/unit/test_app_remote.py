@@ -318,6 +318,7 @@ def test_work_does_not_end_with_the_process_that_began_it(platform: Platform) ->
     assert len(found) == 2
 
 
+@pytest.mark.thorough
 def test_commands_work_elsewhere_or_say_that_they_cannot(
     tondo: Any, platform: Platform, url: str, shop: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

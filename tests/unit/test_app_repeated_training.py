@@ -52,6 +52,7 @@ def model(tondo: Tondo, shop: Path) -> Path:
     return file
 
 
+@pytest.mark.thorough
 def test_a_version_is_rebuilt_from_what_it_recorded(tondo: Tondo, model: Path) -> None:
     """The commit, the joined rows and the parameters give the same package, or say what is gone."""
     trained = tondo("train", "shop.fraud", "--local", "--set", "max_depth=2", "-o", "json")

@@ -42,6 +42,7 @@ def test_only_the_best_trial_is_registered(tondo: Tondo, shop: Path, tondo_home:
     assert (again.code, "no search for shop.returns was interrupted" in again.err) == (1, True)
 
 
+@pytest.mark.thorough
 def test_a_wrong_search_is_refused_before_the_first_trial(
     tondo: Tondo, shop: Path, tondo_home: Path
 ) -> None:

@@ -9,6 +9,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.memory_log import MemoryLog
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.clock import SystemClock
@@ -82,6 +84,7 @@ def again_and_again(work: Callable[[], None]) -> Iterator[Any]:
         running.result()
 
 
+@pytest.mark.thorough
 def test_a_switch_under_load_is_not_seen(tmp_path: Path) -> None:
     """A reader counts at least what was visible when it asked, and at most what there is."""
     with Checkpoint(tmp_path / "checkpoint") as checkpoint:

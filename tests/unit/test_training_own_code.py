@@ -143,6 +143,7 @@ def test_a_class_answers_like_any_other_model(made: RunResult, runtime: OwnCodeR
         (1003, ProcessEnded, "time limit"),
     ],
 )
+@pytest.mark.thorough
 def test_a_failure_is_only_that_of_its_request(
     runtime: OwnCodeRuntime, what: float, error: type[Exception], said: str
 ) -> None:
