@@ -72,7 +72,8 @@ def again_and_again(work: Callable[[], None]) -> Iterator[Any]:
     done = threading.Event()
 
     def run() -> None:
-        while not done.is_set():
+        # Without a pause this thread starves the others of the GIL, and a switch can take minutes.
+        while not done.wait(0.001):
             work()
 
     with ThreadPoolExecutor(1) as pool:
