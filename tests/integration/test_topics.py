@@ -161,6 +161,7 @@ def test_only_committed_messages_count(kafka: KafkaServer, topic: str, tmp_path:
     for number, end in enumerate((producer.abort_transaction, producer.commit_transaction)):
         producer.begin_transaction()
         producer.produce(topic, json.dumps(ROW | {"order_id": number}), partition=1)
+        assert producer.flush(30) == 0  # or the abort would discard it before it reaches the broker
         end(30)
     with copying(kafka, source_of(kafka, topic), tmp_path) as rows:
         assert_eventually(rows, 30, "one is there")
