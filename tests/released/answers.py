@@ -30,7 +30,7 @@ def shape_of(values: Sequence[Any]) -> Any:
 
 
 def common_part(first: Any, second: Any, user_texts: str) -> Any:
-    """What two answers, or two shapes, have in common.
+    """Returns the common part of two answers or two shapes.
 
     Messages may be reworded, so a string with spaces counts only if it is in ``user_texts``.
     """

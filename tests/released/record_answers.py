@@ -367,7 +367,7 @@ def replay(archive: Path, recording: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def expectation(mark: str, step: str, first: Any, second: Any) -> dict[str, Any] | None:
-    """What to pin of two outcomes of a step; None if the release does not support it."""
+    """Returns the stable part of two runs of a step, or None if the release lacks the step."""
     has_answer = step.startswith("tondo") and isinstance(first["answer"], dict | list)
     if first["status"] not in (0, 200, 201, 202, 204) and mark != "!" and not has_answer:
         print(f"left out: {step}: {first['log'].strip()[-200:] or first['answer']}")
