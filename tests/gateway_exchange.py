@@ -22,7 +22,7 @@ from tests.gateway_world import (
     run,
 )
 from tests.model_doubles import two_servers
-from tondo.genai_gateway.clock import SystemClock
+from tondo.genai_gateway.clock import SECOND, SystemClock
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.records.record import Record, Recorder
 
@@ -208,6 +208,14 @@ class HastyClock(SystemClock):
         """Waits a hundredth of a second at most."""
         self.waits.append(seconds)
         await super().wait(min(seconds, 0.01))
+
+
+class StoppedClock(SystemClock):
+    """Keeps a minute from ending while a test counts its requests."""
+
+    def now(self) -> int:
+        """Always the same moment."""
+        return 1_700_000_000 * SECOND
 
 
 def certified(folder: Path) -> ssl.SSLContext:

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 import orjson
 import uvloop
 
+from tests.steady_loop import SteadyLoop
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import Clock, SystemClock
 from tondo.genai_gateway.config import read_config
@@ -323,8 +324,11 @@ def open_test_gateway(
     return app
 
 
-def run(work: Coroutine[Any, Any, _T]) -> _T:
-    """Runs a coroutine of a test on the loop of the real gateway, and closes what it opened."""
+def run(work: Coroutine[Any, Any, _T], *, steady: bool = False) -> _T:
+    """Runs a coroutine of a test on the loop of the real gateway, and closes what it opened.
+
+    A test with short timeouts asks for a ``steady`` loop instead, on which delays do not count.
+    """
 
     async def whole() -> _T:
         try:
@@ -333,7 +337,8 @@ def run(work: Coroutine[Any, Any, _T]) -> _T:
             while _opened:
                 await _opened.pop().close()
 
-    return uvloop.run(whole())
+    with asyncio.Runner(loop_factory=SteadyLoop if steady else uvloop.new_event_loop) as runner:
+        return runner.run(whole())
 
 
 def one_server_each(servers: dict[str, tuple[str, str]], **route: Any) -> Json:

@@ -19,10 +19,9 @@ from tests.gateway_world import (
 from tondo.genai_gateway.conversation import Json
 
 FILLED = {"city": "Paris", "degrees": 21}
-FAST: Json = {
-    "timeouts": {"first_token_s": 1.0, "between_tokens_s": 1.0, "total_s": 10},
-    "retries": {"rounds": 2, "backoff_s": 0.01},
-}
+FAST: Json = {"retries": {"rounds": 2, "backoff_s": 0.01}}
+IMPATIENT = FAST | {"timeouts": {"first_token_s": 0.2, "between_tokens_s": 0.2, "total_s": 0.6}}
+"""For tests that wait for a timeout. If others must not fire, use ``run(..., steady=True)``."""
 
 
 async def speak_openai(received: Received, wire: Wire) -> None:

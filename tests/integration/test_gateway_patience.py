@@ -99,7 +99,7 @@ def test_a_model_that_thinks_is_not_dead() -> None:
     async def work() -> list[tuple[list[Got], list[Received]]]:
         return await asyncio.gather(*map(thinking, SIGNS))
 
-    for sign, ((got,), asked) in zip(SIGNS, run(work()), strict=True):
+    for sign, ((got,), asked) in zip(SIGNS, run(work(), steady=True), strict=True):
         assert (got.status, len(asked)) == (200, 1), sign
         assert got.headers["x-tondo-attempts"] == "1"
         assert words_of(got) == "Hello"
@@ -174,6 +174,7 @@ def test_only_a_dead_target_is_asked_again(
     """A silent one may still be working, and bills for every attempt."""
     timeouts = {"first_token_s": 0.3, "total_s": 0.5}
     retries, body = {"backoff_s": 0.001}, chat(stream=stream)
-    (got,), asked = exchange(behave, "chat/completions", body, timeouts=timeouts, retries=retries)
+    work = exchanged(behave, "chat/completions", body, timeouts=timeouts, retries=retries)
+    (got,), asked = run(work, steady=True)
     assert (got.status, len(asked)) == (status, times)
     assert got.json()["error"]["code"] == code

@@ -18,7 +18,7 @@ from tests.gateway_world import (
     run,
     unnamed,
 )
-from tests.model_doubles import FAST, words_of
+from tests.model_doubles import FAST, IMPATIENT, words_of
 from tondo.genai_gateway.conversation import Json
 
 
@@ -65,12 +65,15 @@ def test_a_stream_without_its_end_is_no_answer(how: str) -> None:
             else:
                 await wire.client_left()
 
-        return await exchanged(behave, "chat/completions", chat(stream=True), schema=schema, **FAST)
+        route = IMPATIENT if how == "stall" else FAST
+        return await exchanged(
+            behave, "chat/completions", chat(stream=True), schema=schema, **route
+        )
 
     async def work() -> list[tuple[list[Got], list[Received]]]:
         return await asyncio.gather(*map(cut, CUT))
 
-    for schema, ((got,), _) in zip(CUT, run(work()), strict=True):
+    for schema, ((got,), _) in zip(CUT, run(work(), steady=how == "stall"), strict=True):
         assert got.status == 200, schema
         assert b"Hel" in got.body, schema
         assert "error" in got.events()[-1][1], schema

@@ -30,7 +30,7 @@ from tests.gateway_world import (
     one_server,
     run,
 )
-from tests.model_doubles import FAST, speak_openai, words_of
+from tests.model_doubles import FAST, IMPATIENT, speak_openai, words_of
 
 
 async def reset_after_head(_: Received, wire: Wire) -> None:
@@ -74,11 +74,14 @@ ONLY_STREAMED: dict[str, Any] = {
     "the end mark alone": [b"data: [DONE]\n\n"],
     "an error event": [b'data: {"error": {"message": "no", "type": "server_error"}}\n\n'],
 }
-PATIENCE = FAST | {"timeouts": {"first_token_s": 1.0, "between_tokens_s": 1.0, "total_s": 3}}
 
 
 def each_failure(
-    ask: Callable[[Any, str], Awaitable[Got]], paths: Sequence[str], stream: bool
+    ask: Callable[[Any, str], Awaitable[Got]],
+    paths: Sequence[str],
+    stream: bool,
+    *,
+    steady: bool = False,
 ) -> list[tuple[str, str, Got]]:
     """Failure, path and answer, for all that can go wrong; at once, for many make one wait."""
     failures = ALWAYS | (ONLY_STREAMED if stream else ONLY_WHOLE)
@@ -87,7 +90,7 @@ def each_failure(
     async def work() -> list[Got]:
         return await asyncio.gather(*(ask(failures[what], path) for what, path in cases))
 
-    return [(*case, got) for case, got in zip(cases, run(work()), strict=True)]
+    return [(*case, got) for case, got in zip(cases, run(work(), steady=steady), strict=True)]
 
 
 @pytest.mark.parametrize("stream", [False, True])
@@ -96,11 +99,11 @@ def test_another_target_answers(stream: bool) -> None:
 
     async def through(failure: Any, path: str) -> Got:
         body = asking(path, stream=stream)
-        got, _ = await exchanged_with_two(failure, speak_openai, path, body, **PATIENCE)
+        got, _ = await exchanged_with_two(failure, speak_openai, path, body, **IMPATIENT)
         return got
 
     paths = ["chat/completions"] if stream else ["chat/completions", "embeddings"]
-    for what, path, got in each_failure(through, paths, stream):
+    for what, path, got in each_failure(through, paths, stream, steady=True):
         assert got.status == 200, (what, path, got.body)
         assert got.headers["x-tondo-model"] == "good/good-model"
         if path == "embeddings":
@@ -116,7 +119,8 @@ def test_without_another_target_the_error_is_well_formed(stream: bool) -> None:
 
     async def through(failure: Any, path: str) -> Got:
         body = asking(path, stream=stream)
-        (got,), _ = await exchanged(failure, path, body, **PATIENCE)
+        route = IMPATIENT if failure in (silent, slow_first_token) else FAST
+        (got,), _ = await exchanged(failure, path, body, **route)
         return got
 
     paths = ["chat/completions", "messages", "responses", *(() if stream else ("embeddings",))]
@@ -148,13 +152,14 @@ def test_a_stream_that_breaks_ends_in_an_error(how: str) -> None:
             await wire.chunk(b'data: {"error": {"message": "died"}}\n\n')
 
     paths = ("chat/completions", "messages", "responses", "completions")
+    route = IMPATIENT if how == "stall" else FAST
 
     async def work() -> list[tuple[list[Got], list[Received]]]:
         bodies = {path: asking(path, stream=True) for path in paths}
-        asked = (exchanged(behave, path, body, **PATIENCE) for path, body in bodies.items())
+        asked = (exchanged(behave, path, body, **route) for path, body in bodies.items())
         return await asyncio.gather(*asked)
 
-    for path, ((got,), _) in zip(paths, run(work()), strict=True):
+    for path, ((got,), _) in zip(paths, run(work(), steady=how == "stall"), strict=True):
         assert got.status == 200
         assert b"Hel" in got.body
         name, last = got.events()[-1]

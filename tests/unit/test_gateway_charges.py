@@ -11,6 +11,7 @@ import pytest
 
 from tests.gateway_exchange import (
     Kept,
+    StoppedClock,
     asking,
     exchange,
     exchanged,
@@ -221,7 +222,7 @@ def test_an_answer_that_is_refused_is_paid_for() -> None:
 )
 def test_a_project_has_the_usual_limits_or_its_own(projects: Json, status: int) -> None:
     """An entry for it replaces that for all."""
-    given = {"callers": {KEY: Caller("k", "p")}}
+    given = {"callers": {KEY: Caller("k", "p")}, "clock": StoppedClock()}
     more: Json = {"config": PRICES | {"projects": projects}, "gateway": given}
     got, _ = exchange(chat_completion("yes"), "chat/completions", chat(), chat(), **more)
     assert [each.status for each in got] == [200, status]
@@ -230,7 +231,7 @@ def test_a_project_has_the_usual_limits_or_its_own(projects: Json, status: int) 
 def test_counting_tokens_is_a_request() -> None:
     """It costs nothing, and a provider is asked all the same: a key's requests a minute hold."""
     limits = Limits(requests_per_minute=1, usd_per_month=1e-9)
-    given = {"callers": {KEY: Caller("k", "p", limits=limits)}}
+    given = {"callers": {KEY: Caller("k", "p", limits=limits)}, "clock": StoppedClock()}
     path, server = "messages/count_tokens", speak_anthropic
     got, _ = exchange(server, path, chat(), chat(), schema="anthropic", gateway=given)
     assert [each.status for each in got] == [200, 429]
@@ -275,7 +276,7 @@ def test_who_was_too_late_is_paid_beside_who_answered(path: str, body: Json) -> 
         assert got.status == 200, got.body
         return await settled(ledger, "key k")
 
-    assert 1_010_000 <= run(work()) <= 1_030_000
+    assert 1_010_000 <= run(work(), steady=True) <= 1_030_000
 
 
 @pytest.mark.parametrize(("most", "tokens"), [(0, 1_000), (9, 9), (None, 1_000)])

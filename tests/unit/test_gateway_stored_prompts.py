@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from tests.gateway_exchange import answering, echo, exchange, hang_up, refusing
+from tests.gateway_exchange import StoppedClock, answering, echo, exchange, hang_up, refusing
 from tests.gateway_world import (
     Got,
     ask,
@@ -18,7 +18,6 @@ from tests.gateway_world import (
     run,
 )
 from tests.model_doubles import speak_openai
-from tondo.genai_gateway.clock import SECOND, SystemClock
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.keys import Caller, Limits
 from tondo.genai_gateway.prompts.store import PromptStore
@@ -41,14 +40,6 @@ LATE: Json = {
     },
 }
 GIVEN = {"flight": "UA1", "carrier": "UA", "distance": 100, "hour": 18, "dest": "BOS"}
-
-
-class OneMinute(SystemClock):
-    """A minute that does not end while a test counts its requests."""
-
-    def now(self) -> int:
-        """Always the same moment."""
-        return 1_700_000_000 * SECOND
 
 
 @pytest.fixture
@@ -173,7 +164,7 @@ def test_who_is_refused_costs_the_feature_store_nothing(tmp_path: Path) -> None:
             config["features"] = {"base_url": palette.url, "private": True}
             prompts = PromptStore(tmp_path)
             prompts.add("late", LATE)
-            app = open_test_gateway(config, prompts=prompts, callers=callers, clock=OneMinute())
+            app = open_test_gateway(config, prompts=prompts, callers=callers, clock=StoppedClock())
             statuses = []
             for key in ("poor", "other", "once", "once"):
                 body = {"prompt": {"id": "late", "variables": GIVEN}}
