@@ -141,20 +141,20 @@ def overwrite(root: Path, pattern: str, old: bytes) -> None:
 
 def test_cells_and_position_are_of_one_moment(root: Path) -> None:
     """While another process writes n everywhere, a read finds n in every cell and as position."""
-    store, last = LmdbStore(root), 400
+    store = LmdbStore(root)
     wanted = [(VIEW, b"key %d" % i) for i in range(20)]
     moments = set()
-    with process(WRITES_HEADS, root, last + 1) as writer:
+    with process(WRITES_HEADS, root, 10**9) as writer:
         said(writer, 1)
-        while last not in moments:
+        while len(moments) < 200:
             found = store.read(wanted, 9_000)
             cells = {int(cell) for each in found if (cell := each.heads[0]) is not None}
             assert len(cells) == 1, "the cells of one read differ"
             n = cells.pop()
             assert {each.positions for each in found} == {(Head(n, n, n),)}
+            if n not in moments:
+                said(writer, n)  # a full pipe would stop the writer
             moments.add(n)
-        assert writer.wait(60) == 0
-    assert len(moments) > 10, "the reads saw too little of the writing to prove anything"
 
 
 def test_a_new_head_is_seen_at_once(root: Path) -> None:

@@ -232,18 +232,26 @@ def test_the_gateway_can_be_removed_while_it_streams(url: str, upstream: SlowSer
 
 
 @pytest.mark.thorough
-def test_a_replica_killed_mid_stream_ends_the_stream_and_settles(url: str) -> None:
+@pytest.mark.disruptive
+def test_a_replica_killed_mid_stream_ends_the_stream_and_settles(
+    url: str, upstream: SlowServer
+) -> None:
     """The client sees that the stream broke off, and the ledger books the request by itself."""
     from tondo.genai_gateway.money.sqlite import LEASE
 
+    upstream.finish.clear()
     killed, said = False, b""
-    with suppress(httpx.HTTPError), streaming(url, "paying", max_tokens=200) as got:
+    with (
+        suppress(httpx.HTTPError),
+        streaming(url, "paying", model="endless", max_tokens=200) as got,
+    ):
         for piece in got.iter_bytes():
             said += piece
             if not killed and said.count(b'"content":"w') >= 5:
                 killed = True
                 for process in replicas("RUNNING").values():
                     os.kill(process, signal.SIGKILL)
+    upstream.finish.set()
     assert killed
     assert b"[DONE]" not in said
     assert b'"finish_reason":"stop"' not in said

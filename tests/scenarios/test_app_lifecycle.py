@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import sys
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -15,11 +16,22 @@ from tests.shop import FAMILY
 pytestmark = pytest.mark.timeout(600)
 
 
+def lasting_processes(platform: Installation) -> set[int]:
+    """Ray's head and Serve's actors. Idle workers and draining proxies may end at any time."""
+    pids = set()
+    for process in platform.processes():
+        with suppress(psutil.NoSuchProcess):
+            if process.name().startswith(("gcs_server", "raylet", "ray::Serve")):
+                pids.add(process.pid)
+    assert len(pids) >= 4, "the head's two processes, Serve's controller and a replica"
+    return pids
+
+
 def test_up_again_is_nothing_to_do(platform: Installation) -> None:
-    """A second ``up`` exits 0, says so, and leaves every process alone."""
-    before = {process.pid for process in platform.processes()}
+    """A second ``up`` exits 0, says so, and restarts nothing."""
+    before = lasting_processes(platform)
     assert platform.tondo("up").startswith("nothing to do: ")
-    assert {process.pid for process in platform.processes()} >= before
+    assert lasting_processes(platform) >= before
 
 
 @pytest.mark.thorough
@@ -101,11 +113,11 @@ def test_a_taken_port_stops_up(tmp_path: Path, variable: str) -> None:
 @pytest.mark.thorough
 def test_the_port_of_another_platform_is_taken(platform: Installation, tmp_path: Path) -> None:
     """A second home on the first one's ports is refused, and the first one never notices."""
-    before = {process.pid for process in platform.processes()}
+    before = lasting_processes(platform)
     mine = {**platform.environment, "TONDO_HOME": str(tmp_path / "home")}
     told = Installation(mine, tmp_path).tondo("up", exits=1)
     assert f"port {platform.port('TONDO_HTTP_PORT')}" in told
-    assert {process.pid for process in platform.processes()} >= before
+    assert lasting_processes(platform) >= before
     assert platform.tondo("up").startswith("nothing to do: ")
 
 

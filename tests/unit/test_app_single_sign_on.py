@@ -15,6 +15,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from tests.installation import wait_until
 from tests.servers.identity_provider import CLIENT, IdentityProvider, identity_provider
 from tondo.app.access import json_requests
 from tondo.app.access.single_sign_on import Person, SingleSignOn, sign_on_info
@@ -261,6 +262,7 @@ def test_a_silent_provider_costs_a_bounded_time(
 
     with ThreadPoolExecutor(8) as pool:
         assert all(error.hint for error in pool.map(failure, range(50)))
+    wait_until(lambda: provider.asked, 60, "the request has arrived")
     assert len(provider.asked) == 1
 
 

@@ -72,8 +72,12 @@ def test_a_long_answer_leaves_before_the_next_request_is_begun() -> None:
     assert asyncio.run(works()) == ["a", "a left", "b", "b left", "c", "c left"]
 
 
-def test_a_deadline_runs_from_when_the_request_came(replica: Any) -> None:
+def test_a_deadline_runs_from_when_the_request_came(
+    replica: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Not from when somebody had time for it."""
+    now = perf_counter_ns()
+    monkeypatch.setattr("tondo.serving.admission.admission.perf_counter_ns", lambda: now)
     runtime = serve(replica, deadline_us=SECOND)
     statuses = []
 
@@ -84,7 +88,7 @@ def test_a_deadline_runs_from_when_the_request_came(replica: Any) -> None:
         statuses.append(message.get("status"))
 
     def ask(waited_ms: int) -> None:
-        came = perf_counter_ns() - waited_ms * MS
+        came = now - waited_ms * MS
         scope = {"type": "http", "method": "POST", "path": "/v2/models/late/infer",
                  "query_string": b"", "headers": [], CAME: came}  # fmt: skip
         asyncio.run(replica.app(scope, receive, send))

@@ -9,11 +9,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
 import pytest
 
+from tests.installation import wait_until
 from tests.learnable_flights import flights_model, flights_plan, write_flights
 from tests.trained import trained
 from tondo.features.clock import SystemClock
@@ -45,7 +47,6 @@ class Answers:
         late = rows["carrier_delay__mean_3h"].fillna(0).to_numpy()
         self.do(late[0])
         if late[0] == 1006:
-            time.sleep(0.02 * len(rows))
             return late * 0 + len(rows) / 100
         away = rows["leg__dest"].isin(shared.FAR).to_numpy()
         return (self.base + 0.3 * away + 0.2 * (late > 5)).astype("float32")
@@ -157,11 +158,25 @@ def test_a_failure_is_only_that_of_its_request(
     assert runtime.predict(row(0))[0] == pytest.approx(0.25)
 
 
-def test_requests_are_answered_together_within_a_time(runtime: OwnCodeRuntime) -> None:
-    """Two rows fit into 50 ms if each takes 20."""
-    with ThreadPoolExecutor(20) as clients:
-        slow = [*clients.map(runtime.predict, [row(1006)] * 20)]
-    assert {round(score[0], 2) for score in slow} == {0.01, 0.02}
+def test_requests_are_answered_together_within_a_time(
+    runtime: OwnCodeRuntime, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Two rows fit into 50 ms if each takes 20. The model answers the size of its batch."""
+    predict, rows_done = runtime._desk.process.predict, 0
+
+    def slow_predict(matrix: Any) -> Any:
+        nonlocal rows_done
+        if rows_done == 0:
+            wait_until(lambda: runtime._desk._calls.qsize() == 20, 60, "all requests are queued")
+        rows_done += len(matrix)
+        return predict(matrix)
+
+    monkeypatch.setattr(runtime._desk.process, "predict", slow_predict)
+    clock = SimpleNamespace(perf_counter=lambda: 0.02 * rows_done, monotonic=time.monotonic)
+    monkeypatch.setattr("tondo.training.package.own_code.runtime.time", clock)
+    with ThreadPoolExecutor(21) as clients:
+        scores = [*clients.map(runtime.predict, [row(1006)] * 21)]
+    assert sorted(round(score[0] * 100) for score in scores) == [1] + [2] * 20
 
 
 def test_a_process_that_leaks_is_replaced(runtime: OwnCodeRuntime) -> None:
@@ -179,9 +194,11 @@ def test_a_deadline_ends_the_wait(runtime: OwnCodeRuntime) -> None:
     """The request ends at its deadline. Waiting for the time limit would raise ProcessEnded."""
     clock = SystemClock()
     set_deadline(Deadline(clock, clock.now() + 300 * MILLISECOND))
-    with pytest.raises(DeadlinePassed):
-        runtime.predict(row(1003))
-    set_deadline(ENDLESS)
+    try:
+        with pytest.raises(DeadlinePassed):
+            runtime.predict(row(1003))
+    finally:
+        set_deadline(ENDLESS)
 
 
 def test_nothing_outlives_the_model(made: RunResult) -> None:
