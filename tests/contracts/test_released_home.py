@@ -162,14 +162,18 @@ def test_keys_are_accepted(shop: Path) -> None:
     assert not keys.allows(b"Bearer tondo_another")
 
 
-def test_the_gateway_goes_on_with_its_books(shop: Path) -> None:
-    """A key of then has what is left of its budget, and the audit of then is whole."""
+def test_the_gateway_goes_on_with_its_books(shop: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In the month in which the home was written, each request adds to what its key had spent."""
+    monkeypatch.setattr(SystemClock, "now", lambda _: ANSWERS["now"])
     platform = open_platform()
     (before,) = read_balances(platform)
     asyncio.run(chat(platform))
-    (after,) = read_balances(platform)
-    assert min(before.settled, after.settled) > 0
-    assert (after.account, after.limit) == (before.account, before.limit)
+    (first,) = read_balances(platform)
+    asyncio.run(chat(platform))
+    (second,) = read_balances(platform)
+    cost = second.settled - first.settled
+    assert min(before.settled, cost) > 0
+    assert first == replace(before, settled=before.settled + cost)
 
 
 async def chat(platform: Platform) -> None:

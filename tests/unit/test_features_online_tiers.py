@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections import Counter
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 
 import pytest
 from hypothesis import given
@@ -23,7 +23,14 @@ from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Found, Head, Version
 from tondo.features.online.tiers import Breaker, CachedReads, GuardedReads, MemoryTier
-from tondo.features.online.tiers.cached import Flights, Item, name_of, pack_found, unpack_found
+from tondo.features.online.tiers.cached import (
+    Flights,
+    Item,
+    _landed,
+    name_of,
+    pack_found,
+    unpack_found,
+)
 from tondo.features.testing import ManualClock
 
 LIFE = 300 * SECOND
@@ -256,7 +263,20 @@ def test_many_who_ask_at_once_are_answered_by_one_read() -> None:
     assert len(read) == len(set(read)) == 10_000
 
 
-def test_who_waits_for_a_flight_shares_its_failure() -> None:
+@pytest.fixture
+def waiters(monkeypatch: pytest.MonkeyPatch) -> threading.Semaphore:
+    """Counts the threads that have begun to wait for another thread's fetch."""
+    count = threading.Semaphore(0)
+
+    def counted(flight: Future[int | None]) -> int | None:
+        count.release()
+        return _landed(flight)
+
+    monkeypatch.setattr("tondo.features.online.tiers.cached._landed", counted)
+    return count
+
+
+def test_who_waits_for_a_flight_shares_its_failure(waiters: threading.Semaphore) -> None:
     """Nobody waits for ever, and the next one who asks tries again."""
     flights: Flights[str, int] = Flights()
     started, go = threading.Event(), threading.Event()
@@ -274,13 +294,14 @@ def test_who_waits_for_a_flight_shares_its_failure() -> None:
     with ThreadPoolExecutor(3) as pool:
         first = pool.submit(asked, fails)
         started.wait(60)
-        others = [pool.submit(asked, fails) for _ in range(2)]
+        others = [pool.submit(asked, lambda keys: dict.fromkeys(keys, 1)) for _ in range(2)]
+        assert all(waiters.acquire(timeout=60) for _ in others)
         go.set()
         assert [job.result(timeout=60) for job in (first, *others)] == ["told"] * 3
     assert flights.get(["a", "a"], lambda keys: dict.fromkeys(keys, 1)) == {"a": 1}
 
 
-def test_what_another_did_not_find_is_fetched_after_all() -> None:
+def test_what_another_did_not_find_is_fetched_after_all(waiters: threading.Semaphore) -> None:
     """He may have had less time than who waits for him."""
     flights: Flights[str, int] = Flights()
     started, go = threading.Event(), threading.Event()
@@ -294,6 +315,7 @@ def test_what_another_did_not_find_is_fetched_after_all() -> None:
         first = pool.submit(flights.get, ["a"], finds_nothing)
         started.wait(60)
         second = pool.submit(flights.get, ["a", "b"], lambda keys: dict.fromkeys(keys, 1))
+        assert waiters.acquire(timeout=60)
         go.set()
         assert first.result(timeout=60) == {"a": None}
         assert second.result(timeout=60) == {"a": 1, "b": 1}
