@@ -18,6 +18,7 @@ from tests.installation import WaitTimeout
 from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
 
 _TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
+_FAULT_MARKS = ("cluster", "disruptive")
 _ALLOCATIONS_PER_COLLECTION = 50_000
 _ORPHAN = pytest.StashKey[bool]()
 _FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
@@ -94,9 +95,17 @@ def pytest_runtest_makereport(
     report = yield
     report.fixture_seconds = dict(item.config.stash[_FIXTURE_SECONDS])
     item.config.stash[_FIXTURE_SECONDS].clear()
-    on_cluster = item.get_closest_marker("ray") is not None
-    report.retryable = on_cluster and bool(call.excinfo) and _is_timeout(call.excinfo.value)
+    report.retryable = _is_retryable(item, call)
     return report
+
+
+def _is_retryable(item: pytest.Item, call: pytest.CallInfo[None]) -> bool:
+    """Whether a cluster test timed out, and a second attempt cannot hide lost data."""
+    marks = {mark.name for mark in item.iter_markers()}
+    if "ray" not in marks or call.excinfo is None or not _is_timeout(call.excinfo.value):
+        return False
+    # Tests that cause faults check their data last, so they may have lost some before the timeout.
+    return call.when == "setup" or marks.isdisjoint(_FAULT_MARKS)
 
 
 def _is_timeout(error: BaseException) -> bool:
@@ -117,11 +126,14 @@ class _Report:
         self._tests: Counter[str] = Counter()
         self._fixtures: Counter[str] = Counter()
         self._retryable: dict[str, bool] = defaultdict(lambda: True)
-        self._skipped: list[str] = []
+        self._skipped: set[str] = set()
+        self._finished: set[str] = set()
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
             self._retryable[report.nodeid] = False
+        elif report.skipped:
+            self._skipped.add(report.nodeid)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         test = _without_group(report.nodeid)
@@ -130,13 +142,18 @@ class _Report:
         self._fixtures.update(getattr(report, "fixture_seconds", {}))
         if report.failed:
             self._retryable[test] &= getattr(report, "retryable", False)
-        elif report.skipped:
-            self._skipped.append(test)
+        elif report.skipped and not hasattr(report, "wasxfail"):
+            self._skipped.add(test)
+        if report.when == "teardown" or report.failed:
+            self._finished.add(test)
 
-    def pytest_sessionfinish(self) -> None:
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        selected = 0 if session.config.option.collectonly else session.testscollected
         content = {
             "failed": {test: {"retryable": value} for test, value in self._retryable.items()},
-            "skipped": self._skipped,
+            "passed": len(self._finished - self._skipped - self._retryable.keys()),
+            "skipped": sorted(self._skipped),
+            "unfinished": max(0, selected - len(self._finished)),
             "fixtures": {name: round(s, 3) for name, s in self._fixtures.most_common()},
             "tests": {test: round(s, 3) for test, s in self._tests.most_common()},
         }

@@ -69,20 +69,24 @@ def _prepare(root: Path, suite: Suite) -> str:
 def _run_tests(checkout: Checkout, suite: Suite, python: str, extra: Sequence[str]) -> Result:
     workers = int(os.environ.get("WORKERS") or suite.workers) if suite.workers > 1 else 1
     parallel = ["-n", str(workers), "--dist=loadgroup", "--no-loadscope-reorder"]
+    parallel.append("--max-worker-restart=0")  # a new worker would run the crashing test again
     arguments = [*(parallel if workers > 1 else []), *extra, *checkout.test_files(suite)]
     report = _pytest(checkout.root, suite, python, arguments, suite.name)
 
     failed = report["failed"]
-    result = Result(suite.name, skipped=len(report["skipped"]))
-    result.passed = len(report["tests"].keys() - failed.keys() - set(report["skipped"]))
+    result = Result(suite.name, passed=report["passed"], skipped=len(report["skipped"]))
     for test, failure in failed.items():
         if failure["retryable"] and len(failed) <= MAX_RETRIED_TESTS:
             print(f"\nRetrying alone, after a timeout: {test}", flush=True)
             retry = _pytest(checkout.root, suite, python, [test], f"{suite.name}-retry")
-            if not retry["failed"] and not retry["skipped"]:
+            if not retry["failed"] and retry["passed"]:
                 result.flaky.append(test)
                 continue
         result.failed.append(test)
+    if report["unfinished"] and not result.failed:
+        result.failed.append(f"pytest stopped early; tests not run: {report['unfinished']}")
+    if os.environ.get("CI"):
+        result.failed += [f"{test} was skipped" for test in report["skipped"]]
     return result
 
 
@@ -99,9 +103,10 @@ def _pytest(root: Path, suite: Suite, python: str, arguments: list[str], name: s
     finally:
         _kill_leftovers(run_id)
 
-    report = {"failed": {}, "skipped": [], "tests": {}}
-    if path.exists():
-        report = json.loads(path.read_text())
+    if not path.exists():
+        failed = {f"pytest exited with status {status} and no report": {"retryable": False}}
+        return {"failed": failed, "passed": 0, "skipped": [], "unfinished": 0}
+    report = json.loads(path.read_text())
     # Status 1 means that tests failed. With any other error, some tests may not have run at all.
     if status != 0 and not (status == 1 and report["failed"]):
         report["failed"][f"pytest exited with status {status}"] = {"retryable": False}
