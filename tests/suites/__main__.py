@@ -11,7 +11,15 @@ import time
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 
-from tests.suites.changes import RECORD, Checkout, Pass, read_passes, record_pass, revoke_pass
+from tests.suites.changes import (
+    RECORD,
+    Checkout,
+    CheckoutError,
+    Pass,
+    read_passes,
+    record_pass,
+    revoke_pass,
+)
 from tests.suites.definitions import QUICK, ROOT, Suite, load_suites
 from tests.suites.runner import RESULTS, Result, run_suite
 from tests.suites.schedule import Budget, candidates
@@ -21,7 +29,14 @@ _PROGRESS = f"{RESULTS}/progress.json"
 
 def main(arguments: Sequence[str], root: Path = ROOT) -> int:
     """Runs a command, and returns the exit status."""
-    options = _parser().parse_args(arguments)
+    try:
+        return _dispatch(_parser().parse_args(arguments), root)
+    except CheckoutError as error:
+        print(error, file=sys.stderr)
+        return 2
+
+
+def _dispatch(options: argparse.Namespace, root: Path) -> int:
     suites = load_suites(root)
     if options.command == "list":
         _print_suites(root, suites)
@@ -71,9 +86,7 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
     checkout = Checkout(root)
     digest = checkout.digest(suite)  # before the run, in case files are edited meanwhile
     result = run_suite(checkout, suite, pytest_arguments)
-    # A suite whose server is missing skips its tests. Only the quick one has optional tests.
-    skipped = result.skipped and suite.name != QUICK
-    incomplete = skipped or pytest_arguments or os.environ.get("PYTEST_ADDOPTS")
+    incomplete = result.skipped or pytest_arguments or os.environ.get("PYTEST_ADDOPTS")
     # The quick suite always runs, so an everyday `make test` need not change a tracked file.
     for record in [_PROGRESS] if suite.name == QUICK else [_PROGRESS, RECORD]:
         if result.failed:
@@ -92,10 +105,7 @@ def _run_all(root: Path, suites: Mapping[str, Suite], resume: bool) -> list[Resu
         if earlier and earlier.digest == Checkout(root).digest(suite):
             print(f"=== {suite.name}: already passed, in {earlier.seconds} s")
             continue
-        result = _run(root, suite)
-        if result.skipped and suite.name != QUICK:
-            result.failed.append(f"{result.skipped} tests were skipped, so the run is incomplete")
-        results.append(result)
+        results.append(_run(root, suite))
     # CI compares its own time for the quick suite with this one, to see how fast its machine is.
     if (quick := read_passes(root / _PROGRESS).get(QUICK)) and quick.digest:
         record_pass(root / RECORD, QUICK, quick)

@@ -13,15 +13,20 @@ import re
 import subprocess
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path, PurePosixPath
 
 from tests.suites.definitions import Suite, matches
 
 RECORD = "tests/suites/passed.json"
-_SHARED_INPUTS = ("requirements-dev.lock",)
+_SHARED_INPUTS = ("pyproject.toml", "requirements-dev.lock")
 _RECENT_COMMITS = 500
-_IMPORT = re.compile(r"^\s*from (tests[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
+_TEST_MODULE = re.compile(r"(^|/)(test_[^/]*|[^/]*_test)\.py$")  # as in pytest
+_IMPORT = re.compile(r"^( *)from ((?:tests|tondo)[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
+
+
+class CheckoutError(Exception):
+    """The working tree cannot be used as it is. The message has a hint."""
 
 
 @dataclass(frozen=True)
@@ -34,16 +39,20 @@ class Pass:
 
 def read_passes(path: Path) -> dict[str, Pass]:
     """Returns the last pass of each suite in a record, which may not exist yet."""
-    entries = json.loads(path.read_text()) if path.exists() else {}
+    try:
+        entries = json.loads(path.read_text()) if path.exists() else {}
+    except json.JSONDecodeError as error:
+        raise CheckoutError(
+            f"{path} is not valid JSON: {error}. Hint: after a merge conflict, keep either side."
+        ) from None
     return {name: Pass(**entry) for name, entry in entries.items()}
 
 
 def record_pass(path: Path, name: str, latest: Pass) -> None:
-    """Updates one suite in a record. Each has a line of its own, so that branches merge."""
-    passes = sorted({**read_passes(path), name: latest}.items())
-    lines = [f'  "{suite}": {json.dumps(asdict(entry))}' for suite, entry in passes]
+    """Updates one suite in a record. Git can merge updates of different suites."""
+    passes = {suite: asdict(entry) for suite, entry in (read_passes(path) | {name: latest}).items()}
     draft = path.with_suffix(".tmp")
-    draft.write_text("{\n" + ",\n".join(lines) + "\n}\n")
+    draft.write_text(json.dumps(passes, indent=2, sort_keys=True) + "\n")
     draft.replace(path)
 
 
@@ -67,19 +76,21 @@ class Checkout:
 
     def test_files(self, suite: Suite) -> list[str]:
         """The files in which pytest looks for the suite's tests."""
-        modules = (file for file in self.files if PurePosixPath(file).match("test_*.py"))
+        modules = (file for file in self.files if _TEST_MODULE.search(file))
         return [file for file in modules if matches(file, suite.files)]
 
     def inputs(self, suite: Suite) -> set[str]:
-        """The source that a suite protects, its tests, their support code, and the lock file."""
+        """The source that a suite protects, its tests, what they import, and the dependencies."""
         tests = self.test_files(suite)
         folders = {folder for test in tests for folder in PurePosixPath(test).parents}
-        patterns = [*suite.protects, *_SHARED_INPUTS, *(f"{f}/conftest.py" for f in folders)]
-        return {file for file in self.files if matches(file, patterns)} | self._with_imports(tests)
+        conftests = [f"{folder}/conftest.py" for folder in folders]
+        patterns = [*suite.protects, *_SHARED_INPUTS]
+        listed = {file for file in self.files if matches(file, patterns)}
+        return listed | self._with_imports([*tests, *conftests])
 
     def digest(self, suite: Suite) -> str:
-        """A hash of the names and contents of the suite's inputs."""
-        total = hashlib.sha256()
+        """A hash of how the suite runs, and of the names and contents of its inputs."""
+        total = hashlib.sha256(repr((suite.mark, suite.examples, suite.environment)).encode())
         for file in sorted(self.inputs(suite)):
             total.update(file.encode() + hashlib.sha256((self.root / file).read_bytes()).digest())
         return total.hexdigest()[:16]
@@ -105,25 +116,42 @@ class Checkout:
         return [changed.splitlines() for changed in (uncommitted + untracked + log).split("\0")]
 
     def _with_imports(self, tests: Iterable[str]) -> set[str]:
+        """Follows imports through tests/, and one step into the source.
+
+        Going further would reach nearly all of the source from every suite.
+        """
         reached: set[str] = set()
         pending = list(tests)
         while pending:
             file = pending.pop()
             if file not in reached and (self.root / file).is_file():
                 reached.add(file)
-                # A conftest.py imports the servers of all suites.
-                if not file.endswith("conftest.py"):
-                    pending += _imported_files((self.root / file).read_text())
+                if file.startswith("tests/") or _TEST_MODULE.search(file):
+                    pending += _imported_files(self.root / file)
         return reached
 
     def _git(self, *arguments: str) -> str:
         command = ["git", "-c", "core.quotePath=off", *arguments]
-        return subprocess.check_output(command, cwd=self.root, text=True)
+        try:
+            return subprocess.check_output(command, cwd=self.root, text=True)
+        except (OSError, subprocess.CalledProcessError):
+            raise CheckoutError(
+                f"Git cannot read {self.root}, and suites need a clone. "
+                "Hint: without one, name the tests: .venv/bin/pytest tests/unit/test_app_plan.py"
+            ) from None
 
 
-def _imported_files(source: str) -> Iterator[str]:
-    """The files under tests/ that a module may import. Some of them may not exist."""
-    for module, names in _IMPORT.findall(source):
-        path = module.replace(".", "/")
-        yield f"{path}.py"
+@cache
+def _imports_in(source: str) -> list[tuple[str, str, str]]:
+    return _IMPORT.findall(source)
+
+
+def _imported_files(file: Path) -> Iterator[str]:
+    """The files of this repository that a module may import. Some of them may not exist."""
+    for indent, module, names in _imports_in(file.read_text()):
+        # The fixtures of a conftest.py import the servers of all suites, each only when it is used.
+        if indent and file.name == "conftest.py":
+            continue
+        path = module.removeprefix("tondo.").replace(".", "/")
+        yield from (f"{path}.py", f"{path}/__init__.py")
         yield from (f"{path}/{name}.py" for name in re.findall(r"\w+", names))

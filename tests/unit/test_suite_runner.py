@@ -47,6 +47,7 @@ PYTEST_INI = """
 [pytest]
 addopts = -p tests.suites.plugin -p xdist.plugin
 markers =
+    disruptive
     ray
     release
     xdist_group
@@ -113,7 +114,7 @@ class Repository:
 def repository(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    for variable in ("WORKERS", "PYTEST_ADDOPTS"):
+    for variable in ("CI", "WORKERS", "PYTEST_ADDOPTS"):
         monkeypatch.delenv(variable, raising=False)
     return Repository(tmp_path)
 
@@ -185,6 +186,59 @@ def test_support_code_affects_the_suites_that_import_it(repository):
     suites, checkout = load_suites(repository.root), Checkout(repository.root)
     assert "tests/servers/inner.py" in checkout.inputs(suites["left"])
     assert "tests/servers/inner.py" not in checkout.inputs(suites["right"])
+
+
+def test_source_affects_the_suites_whose_tests_import_it(repository):
+    """The source's own imports are not followed."""
+    repository.write("checks/test_left.py", "from tondo.app import doctor\n")
+    repository.write("app/doctor.py", "from tondo.app.far import away\n")
+    repository.write("app/far.py", "")
+    inputs = Checkout(repository.root).inputs(load_suites(repository.root)["left"])
+    assert ("app/doctor.py" in inputs, "app/far.py" in inputs) == (True, False)
+
+
+def test_a_conftest_adds_only_what_it_always_imports(repository):
+    """Its fixtures import the servers of other suites."""
+    repository.write("tests/left/test_left.py", "")
+    repository.write(DEFINITIONS, SUITES.replace("checks/test_left.py", "tests/left"))
+    conftest = "from tests.shop import a\ndef server():\n    from tests.kafka import b\n"
+    repository.write("tests/conftest.py", conftest)
+    for name in ("shop", "kafka"):
+        repository.write(f"tests/{name}.py", "")
+    inputs = Checkout(repository.root).inputs(load_suites(repository.root)["left"])
+    assert ("tests/shop.py" in inputs, "tests/kafka.py" in inputs) == (True, False)
+
+
+@pytest.mark.parametrize("setting", ['mark = "ray"', 'examples = "quick"'])
+def test_a_suite_is_affected_when_it_runs_other_tests(repository, setting):
+    """Its description does not matter."""
+    repository.write(DEFINITIONS, SUITES.replace("one half", "the first half"))
+    assert repository.affected() == []
+    repository.write(DEFINITIONS, SUITES.replace("[left]", f"[left]\n{setting}"))
+    assert repository.affected() == ["left"]
+
+
+def test_passes_of_neighbouring_suites_merge(repository):
+    """Two branches each record one suite."""
+    repository.git("branch", "other")
+    record_pass(repository.root / RECORD, "right", Pass("ours", 1))
+    repository.commit()
+    repository.git("checkout", "-q", "other")
+    record_pass(repository.root / RECORD, "wide", Pass("theirs", 2))
+    repository.commit()
+    repository.git("merge", "-q", "--no-edit", "--no-gpg-sign", "@{-1}")
+    passes = read_passes(repository.root / RECORD)
+    assert (passes["right"], passes["wide"]) == (Pass("ours", 1), Pass("theirs", 2))
+
+
+@pytest.mark.parametrize(
+    ("file", "hint"), [(RECORD, "keep either"), (".git/HEAD", "name the tests")]
+)
+def test_an_unusable_checkout_gets_a_hint(repository, capsys, file, hint):
+    """Not a traceback."""
+    repository.write(file, "<<<<<<< HEAD\n")
+    assert repository.run("list") == 2
+    assert hint in capsys.readouterr().err
 
 
 def test_each_suite_has_its_turn_in_the_rotation(repository):
@@ -303,6 +357,12 @@ def test_always_slow():
     first_try("always")
     raise WaitTimeout
 
+@pytest.mark.ray
+@pytest.mark.disruptive
+def test_slow_after_a_kill():
+    if first_try("kill"):
+        raise WaitTimeout
+
 def test_without_a_cluster():
     if first_try("no_cluster"):
         raise WaitTimeout
@@ -310,10 +370,10 @@ def test_without_a_cluster():
 
 
 def test_only_cluster_tests_are_retried_and_only_once(repository):
-    """A second timeout is a failure."""
+    """A second timeout is a failure, and so is one after a fault that may have lost data."""
     repository.write("checks/test_left.py", HEADER + NO_SECOND_CHANCE)
     assert repository.run("run", "left") == 1
-    assert (repository.tries("always"), repository.tries("no_cluster")) == (2, 1)
+    assert [repository.tries(name) for name in ("always", "kill", "no_cluster")] == [2, 1, 1]
 
 
 LEAKS_A_PROCESS = """
@@ -347,6 +407,51 @@ def test_a_slow_test_without_a_suite_fails_the_quick_one(repository, capfd):
     assert (
         f"belongs to no suite. Hint: add its file to one in {DEFINITIONS}" in capfd.readouterr().out
     )
+
+
+SLOW_ONCE = """
+@pytest.mark.ray
+def test_first():
+    if first_try("first"):
+        raise WaitTimeout
+"""
+
+
+@pytest.mark.parametrize(
+    ("first_test", "arguments"),
+    [
+        ("def test_first(): __import__('os')._exit(0)", ""),
+        ("def test_first(): pytest.exit('enough', returncode=0)", ""),
+        (SLOW_ONCE, "-x"),
+    ],
+    ids=["killed", "exited", "flaky"],
+)
+def test_a_run_that_stops_early_fails(repository, first_test, arguments):
+    """Whatever pytest's exit status, every selected test must have run."""
+    repository.write("checks/test_left.py", f"{HEADER}{first_test}\ndef test_second(): pass")
+    assert repository.run("run", "left", f"--pytest={arguments}") == 1
+
+
+SKIPS = """
+@pytest.mark.xfail(strict=True)
+def test_known_bug():
+    raise AssertionError
+
+def test_without_its_server():
+    pytest.skip("no server")
+"""
+
+
+@pytest.mark.parametrize(("ci", "status"), [("", 0), ("true", 1)])
+def test_skipped_tests_and_modules_are_no_pass(repository, monkeypatch, capsys, ci, status):
+    """In CI they fail the suite. An expected failure has run, so it is not a skip."""
+    monkeypatch.setenv("CI", ci)
+    repository.write(DEFINITIONS, SUITES.replace("checks/test_left.py", "checks/*left*"))
+    repository.write("checks/test_left.py", HEADER + SKIPS)
+    repository.write("checks/left_test.py", HEADER + "pytest.importorskip('missing_module')")
+    assert repository.run("run", "left") == status
+    assert "1 passed, 2 skipped in " in capsys.readouterr().out
+    assert "left" in repository.affected()
 
 
 @pytest.mark.parametrize("source", ["", "import missing_module"], ids=["empty", "broken"])
