@@ -1,9 +1,6 @@
-"""Names through Presidio, where it is installed; and what is said where it is not."""
+"""The step that hides names with Presidio. The suite "names" installs Presidio and its model."""
 
 from __future__ import annotations
-
-import pkgutil
-from importlib.util import find_spec
 
 import pytest
 
@@ -14,7 +11,7 @@ from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.guardrails.detector import Finding
 from tondo.genai_gateway.guardrails.entities import EntityDetector, beside_placeholders
 
-MODELS = [each.name for each in pkgutil.iter_modules() if each.name.startswith("en_core_web_")]
+MODEL = "en_core_web_sm"
 TEXT = "My name is Jane Doe, jane@example.com. Jane Doe knows Peter Smith from Berlin."
 
 
@@ -54,11 +51,10 @@ def test_a_name_beside_a_placeholder_is_one(text: str, names: list[str]) -> None
     assert [whole[f.start : f.end] for f in beside_placeholders(found, whole)] == names
 
 
-@pytest.mark.skipif(
-    find_spec("presidio_analyzer") is None or not MODELS, reason="needs Presidio and a spaCy model"
-)
+@pytest.mark.newest_versions
 def test_names_are_hidden_and_come_back() -> None:
     """The model reads placeholders, also on a stream; addresses keep theirs; ids are no names."""
+    pytest.importorskip("presidio_analyzer", reason="run make test SUITE=names")
     call = {"id": "Jane Doe", "type": "function", "function": {"name": "f", "arguments": "{}"}}
     history = [
         {"role": "assistant", "tool_calls": [call]},
@@ -66,12 +62,12 @@ def test_names_are_hidden_and_come_back() -> None:
     ]
     bodies = (chat(TEXT), chat(TEXT, stream=True), chat(TEXT))
     bodies[2]["messages"] = [*history, *bodies[2]["messages"]]
-    config = gateway({"kinds": ["person", "location"], "model": MODELS[0]})
+    config = gateway({"kinds": ["person", "location"], "model": MODEL})
     whole, stream, after_tools = answers(config, *bodies)
     assert whole.json()["choices"][0]["message"]["content"].endswith(TEXT)
     assert b"ANONYMIZED" not in stream.body
     assert after_tools.status == 200
-    detector = EntityDetector(("person", "location"), MODELS[0])
+    detector = EntityDetector(("person", "location"), MODEL)
     seen = [TEXT[f.start : f.end] for f in detector.find(TEXT)]
     assert seen == ["Jane Doe", "Jane Doe", "Peter Smith", "Berlin"]
     assert detector.find("ask ANONYMIZED_EMAIL_0 about it") == []
