@@ -232,7 +232,6 @@ def test_the_gateway_can_be_removed_while_it_streams(url: str, upstream: SlowSer
 
 
 @pytest.mark.thorough
-@pytest.mark.disruptive
 def test_a_replica_killed_mid_stream_ends_the_stream_and_settles(
     url: str, upstream: SlowServer
 ) -> None:

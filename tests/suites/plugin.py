@@ -14,11 +14,11 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.installation import WaitTimeout
+from tests.installation import WaitTimeout, assert_eventually
 from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
 
 _TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
-_FAULT_MARKS = ("cluster", "disruptive")
+_MAY_CAUSE_FAULTS = ("cluster", "disruptive", "ray_session")  # marks and fixtures
 _ALLOCATIONS_PER_COLLECTION = 50_000
 _ORPHAN = pytest.StashKey[bool]()
 _FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
@@ -104,8 +104,11 @@ def _is_retryable(item: pytest.Item, call: pytest.CallInfo[None]) -> bool:
     marks = {mark.name for mark in item.iter_markers()}
     if "ray" not in marks or call.excinfo is None or not _is_timeout(call.excinfo.value):
         return False
+    if any(frame.name == assert_eventually.__name__ for frame in call.excinfo.traceback):
+        return False
     # Tests that cause faults check their data last, so they may have lost some before the timeout.
-    return call.when == "setup" or marks.isdisjoint(_FAULT_MARKS)
+    traits = marks.union(getattr(item, "fixturenames", ()))
+    return call.when == "setup" or traits.isdisjoint(_MAY_CAUSE_FAULTS)
 
 
 def _is_timeout(error: BaseException) -> bool:
@@ -142,7 +145,7 @@ class _Report:
         self._fixtures.update(getattr(report, "fixture_seconds", {}))
         if report.failed:
             self._retryable[test] &= getattr(report, "retryable", False)
-        elif report.skipped and not hasattr(report, "wasxfail"):
+        elif report.skipped:
             self._skipped.add(test)
         if report.when == "teardown" or report.failed:
             self._finished.add(test)
