@@ -14,15 +14,16 @@ import subprocess
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
 from functools import cache, cached_property
+from itertools import takewhile
 from pathlib import Path, PurePosixPath
 
-from tests.suites.definitions import Suite, matches
+from tests.suites.definitions import QUICK, Suite, load_suites, matches
 
 RECORD = "tests/suites/passed.json"
 _SHARED_INPUTS = ("pyproject.toml", "requirements-dev.lock")
 _RECENT_COMMITS = 500
 _TEST_MODULE = re.compile(r"(^|/)(test_[^/]*|[^/]*_test)\.py$")  # as in pytest
-_IMPORT = re.compile(r"^( *)from ((?:tests|tondo)[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
+_IMPORT = re.compile(r"^( *)(?:from ([\w.]+) )?import (\([^)]*\)|.*)", re.MULTILINE)
 
 
 class CheckoutError(Exception):
@@ -85,12 +86,13 @@ class Checkout:
         folders = {folder for test in tests for folder in PurePosixPath(test).parents}
         conftests = [f"{folder}/conftest.py" for folder in folders]
         patterns = [*suite.protects, *_SHARED_INPUTS]
-        listed = {file for file in self.files if matches(file, patterns)}
+        listed = {file for file in self.files if matches(file, patterns)} - {RECORD}
         return listed | self._with_imports([*tests, *conftests])
 
     def digest(self, suite: Suite) -> str:
         """A hash of how the suite runs, and of the names and contents of its inputs."""
-        total = hashlib.sha256(repr((suite.mark, suite.examples, suite.environment)).encode())
+        selection = (suite.mark, suite.rerun, self._claimed_earlier(suite))
+        total = hashlib.sha256(repr((selection, suite.examples, suite.environment)).encode())
         for file in sorted(self.inputs(suite)):
             total.update(file.encode() + hashlib.sha256((self.root / file).read_bytes()).digest())
         return total.hexdigest()[:16]
@@ -114,6 +116,19 @@ class Checkout:
         untracked = self._git("ls-files", "--others", "--exclude-standard")
         log = self._git("log", f"-{_RECENT_COMMITS}", "--name-only", "--format=%x00")
         return [changed.splitlines() for changed in (uncommitted + untracked + log).split("\0")]
+
+    @cached_property
+    def _suites(self) -> dict[str, Suite]:
+        return load_suites(self.root)
+
+    def _claimed_earlier(self, suite: Suite) -> list[tuple[str, str | None]]:
+        """The suite's files from which an earlier suite takes tests, with that suite's mark."""
+        if suite.rerun:
+            return []
+        earlier = takewhile(lambda other: other.name != suite.name, self._suites.values())
+        owners = [other for other in earlier if other.name != QUICK and not other.rerun]
+        files = self.test_files(suite)
+        return [(file, each.mark) for each in owners for file in files if matches(file, each.files)]
 
     def _with_imports(self, tests: Iterable[str]) -> set[str]:
         """Follows imports through tests/, and one step into the source.
@@ -141,17 +156,23 @@ class Checkout:
             ) from None
 
 
-@cache
-def _imports_in(source: str) -> list[tuple[str, str, str]]:
-    return _IMPORT.findall(source)
-
-
 def _imported_files(file: Path) -> Iterator[str]:
     """The files of this repository that a module may import. Some of them may not exist."""
-    for indent, module, names in _imports_in(file.read_text()):
+    for indent, module in _imports_in(file.read_text()):
         # The fixtures of a conftest.py import the servers of all suites, each only when it is used.
         if indent and file.name == "conftest.py":
             continue
         path = module.removeprefix("tondo.").replace(".", "/")
         yield from (f"{path}.py", f"{path}/__init__.py")
-        yield from (f"{path}/{name}.py" for name in re.findall(r"\w+", names))
+
+
+@cache
+def _imports_in(source: str) -> list[tuple[str, str]]:
+    """The indentation and the dotted name of each import. Parsing would be too slow."""
+    imports = []
+    for indent, package, names in _IMPORT.findall(source):
+        modules = re.findall(r"[\w.]+", names)
+        if package:
+            modules = [package, *(f"{package}.{name}" for name in modules)]
+        imports += [(indent, each) for each in modules if each.startswith(("tests", "tondo"))]
+    return imports

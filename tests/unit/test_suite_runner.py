@@ -18,6 +18,7 @@ SUITES = """
 [quick]
 about = "fast"
 files = ["checks"]
+protects = ["*"]
 workers = 1
 
 [wide]
@@ -55,7 +56,7 @@ markers =
 """
 HEADER = """
 import pathlib, subprocess, pytest
-from tests.installation import WaitTimeout
+from tests.installation import WaitTimeout, assert_eventually
 
 pytestmark = pytest.mark.thorough
 
@@ -188,9 +189,19 @@ def test_support_code_affects_the_suites_that_import_it(repository):
     assert "tests/servers/inner.py" not in checkout.inputs(suites["right"])
 
 
-def test_source_affects_the_suites_whose_tests_import_it(repository):
+@pytest.mark.parametrize(
+    "line",
+    [
+        "from tondo.app import doctor",
+        "from tondo.app import (\n    other,\n    doctor as renamed,\n)",
+        "from tondo.app.doctor import examine",
+        "import tondo.app.doctor",
+        "import os, tondo.app.doctor as doctor",
+    ],
+)
+def test_source_affects_the_suites_whose_tests_import_it(repository, line):
     """The source's own imports are not followed."""
-    repository.write("checks/test_left.py", "from tondo.app import doctor\n")
+    repository.write("checks/test_left.py", line)
     repository.write("app/doctor.py", "from tondo.app.far import away\n")
     repository.write("app/far.py", "")
     inputs = Checkout(repository.root).inputs(load_suites(repository.root)["left"])
@@ -215,6 +226,14 @@ def test_a_suite_is_affected_when_it_runs_other_tests(repository, setting):
     repository.write(DEFINITIONS, SUITES.replace("one half", "the first half"))
     assert repository.affected() == []
     repository.write(DEFINITIONS, SUITES.replace("[left]", f"[left]\n{setting}"))
+    assert repository.affected() == ["left"]
+
+
+def test_a_suite_is_affected_when_tests_move_to_it(repository, simulated):
+    """Here an earlier suite stops taking them."""
+    repository.write(DEFINITIONS, SUITES.replace('"checks/test_wide.py"', '"checks"'))
+    assert repository.run("run", "left") == 0
+    repository.write(DEFINITIONS, SUITES)
     assert repository.affected() == ["left"]
 
 
@@ -285,9 +304,11 @@ def test_the_complete_run_resumes_with_failed_and_changed_suites(repository, sim
     simulated.ran, simulated.failing = [], set()
     repository.write("source/right/code.py", "fix")
     assert repository.run("all", "--resume") == 0
-    assert simulated.ran == ["wide", "right"]
+    assert simulated.ran == ["quick", "wide", "right"]
     assert repository.affected() == []
     simulated.ran = []
+    assert repository.run("all", "--resume") == 0
+    assert simulated.ran == []
     assert repository.run("all") == 0
     assert len(simulated.ran) == 5
 
@@ -357,12 +378,6 @@ def test_always_slow():
     first_try("always")
     raise WaitTimeout
 
-@pytest.mark.ray
-@pytest.mark.disruptive
-def test_slow_after_a_kill():
-    if first_try("kill"):
-        raise WaitTimeout
-
 def test_without_a_cluster():
     if first_try("no_cluster"):
         raise WaitTimeout
@@ -370,10 +385,41 @@ def test_without_a_cluster():
 
 
 def test_only_cluster_tests_are_retried_and_only_once(repository):
-    """A second timeout is a failure, and so is one after a fault that may have lost data."""
+    """A second timeout is a failure."""
     repository.write("checks/test_left.py", HEADER + NO_SECOND_CHANCE)
     assert repository.run("run", "left") == 1
-    assert [repository.tries(name) for name in ("always", "kill", "no_cluster")] == [2, 1, 1]
+    assert (repository.tries("always"), repository.tries("no_cluster")) == (2, 1)
+
+
+MAY_HAVE_LOST_DATA = """
+@pytest.fixture
+def ray_session():
+    pass
+
+def time_out(name):
+    first_try(name)
+    raise WaitTimeout
+
+@pytest.mark.ray
+@pytest.mark.disruptive
+def test_after_a_kill():
+    time_out("kill")
+
+@pytest.mark.ray
+def test_on_the_shared_ray(ray_session):
+    time_out("ray")
+
+@pytest.mark.ray
+def test_while_data_is_missing():
+    assert_eventually(lambda: time_out("data"), 60, "the rows are there")
+"""
+
+
+def test_a_timeout_that_may_hide_lost_data_is_not_retried(repository):
+    """A clean second attempt would say nothing about the first."""
+    repository.write("checks/test_left.py", HEADER + MAY_HAVE_LOST_DATA)
+    assert repository.run("run", "left") == 1
+    assert [repository.tries(name) for name in ("kill", "ray", "data")] == [1, 1, 1]
 
 
 LEAKS_A_PROCESS = """
@@ -437,6 +483,9 @@ SKIPS = """
 def test_known_bug():
     raise AssertionError
 
+def test_that_runs():
+    pass
+
 def test_without_its_server():
     pytest.skip("no server")
 """
@@ -444,13 +493,13 @@ def test_without_its_server():
 
 @pytest.mark.parametrize(("ci", "status"), [("", 0), ("true", 1)])
 def test_skipped_tests_and_modules_are_no_pass(repository, monkeypatch, capsys, ci, status):
-    """In CI they fail the suite. An expected failure has run, so it is not a skip."""
+    """In CI they fail the suite. An expected failure counts as a skip."""
     monkeypatch.setenv("CI", ci)
     repository.write(DEFINITIONS, SUITES.replace("checks/test_left.py", "checks/*left*"))
     repository.write("checks/test_left.py", HEADER + SKIPS)
     repository.write("checks/left_test.py", HEADER + "pytest.importorskip('missing_module')")
     assert repository.run("run", "left") == status
-    assert "1 passed, 2 skipped in " in capsys.readouterr().out
+    assert "1 passed, 3 skipped in " in capsys.readouterr().out
     assert "left" in repository.affected()
 
 
