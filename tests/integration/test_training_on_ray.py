@@ -21,6 +21,7 @@ from tondo.features.compute_time import counted
 from tondo.features.ray_internals import is_draining, lean_trainer
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray import RayTrainer
+from tondo.training.on_ray.checkpoint_index import INDEX
 from tondo.training.on_ray.notes import RayNotes
 from tondo.training.on_ray.trainer import _ray_class
 from tondo.training.progress import silent
@@ -65,6 +66,19 @@ def test_kills_change_nothing_but_the_time(job: TrainingJob, tmp_path: Path, kil
     began = [rounds for _, rounds in attempts_of(tmp_path / long.name)]
     assert len(began) == kills + 1
     assert all(again >= last - 6 for again, last in zip(began, killed_at, strict=True))
+
+
+@pytest.mark.newest_ray
+@pytest.mark.thorough
+def test_a_run_resumes_although_its_list_of_checkpoints_is_empty(
+    job: TrainingJob, tmp_path: Path
+) -> None:
+    """A controller that is killed while it writes the list leaves it so."""
+    short, long = (replace(job, rounds=rounds, report_every=3) for rounds in (9, 15))
+    RayTrainer(tmp_path).fit(short, silent)
+    os.truncate(tmp_path / job.name / INDEX, 0)
+    assert RayTrainer(tmp_path).fit(long, silent).model == LocalTrainer().fit(long, silent).model
+    assert [rounds for _, rounds in attempts_of(tmp_path / job.name)] == [0, 9]
 
 
 @pytest.mark.newest_ray

@@ -27,6 +27,7 @@ from tondo.features.ray_internals import is_draining, lean_trainer
 from tondo.features.storage import copy_all
 from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.errors import TrainingError
+from tondo.training.on_ray.checkpoint_index import CheckpointIndex
 from tondo.training.on_ray.notes import FileNotes, Notes, Notice, RayNotes
 from tondo.training.on_ray.remote_rows import RemoteRows
 from tondo.training.progress import Progress, Report, silent
@@ -140,6 +141,8 @@ class RayTrainer(Trainer):
             "gpus": self._resources.get("GPU", 0),
         }
         storage, path = file_system(self._storage)
+        index = CheckpointIndex(storage, f"{path}/{job.name}")
+        index.repair()
         return lean_trainer(_ray_class(self._workers, self._framework), _listen)(
             _train_worker,
             train_loop_config=config,
@@ -156,6 +159,7 @@ class RayTrainer(Trainer):
                 storage_filesystem=None if self._is_shared else storage,
                 failure_config=ray.train.FailureConfig(max_failures=self._failures),
                 checkpoint_config=ray.train.CheckpointConfig(num_to_keep=2),
+                callbacks=[index],
             ),
         )
 

@@ -1,0 +1,57 @@
+"""Keeps a run resumable if its controller is killed while it writes its list of checkpoints.
+
+Ray Train overwrites that file in place, and refuses to start a run whose list is incomplete. So a
+copy is made after each write: only one of the two files can be incomplete at any time.
+"""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+import orjson
+from pyarrow.fs import FileSystem
+from ray.train import UserCallback
+
+from tondo.features.storage import new_file
+
+INDEX = "checkpoint_manager_snapshot.json"
+BACKUP = f"{INDEX}.backup"
+_log = logging.getLogger(__name__)
+
+
+class CheckpointIndex(UserCallback):  # type: ignore[misc]
+    """The list of checkpoints in a run's folder. Pass it to the run as a callback."""
+
+    def __init__(self, files: FileSystem, folder: str) -> None:
+        self._files = files
+        self._index = f"{folder}/{INDEX}"
+        self._backup = f"{folder}/{BACKUP}"
+
+    def after_report(self, run_context: Any, metrics: Any, checkpoint: Any) -> None:
+        """Runs in the controller, once Ray has written the list."""
+        if checkpoint is not None:
+            self.repair()
+
+    def repair(self) -> None:
+        """Makes both files complete and equal. If neither is complete, the run starts over."""
+        if index := self._read_complete(self._index):
+            self._write(self._backup, index)
+        elif backup := self._read_complete(self._backup):
+            self._write(self._index, backup)
+        elif self._files.get_file_info(self._index).is_file:
+            _log.warning("%s is damaged, so the training starts from round 0", self._index)
+            self._files.delete_file(self._index)
+
+    def _write(self, path: str, content: bytes) -> None:
+        with new_file(self._files, path) as stream:
+            stream.write(content)
+
+    def _read_complete(self, path: str) -> bytes | None:
+        try:
+            with self._files.open_input_stream(path) as stream:
+                content: bytes = stream.read()
+            orjson.loads(content)
+        except (FileNotFoundError, orjson.JSONDecodeError):
+            return None
+        return content
