@@ -18,7 +18,6 @@ from tests.installation import WaitTimeout, assert_eventually
 from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
 
 _TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
-_MAY_CAUSE_FAULTS = ("cluster", "disruptive", "ray_session")  # marks and fixtures
 _ALLOCATIONS_PER_COLLECTION = 50_000
 _ORPHAN = pytest.StashKey[bool]()
 _FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
@@ -100,15 +99,17 @@ def pytest_runtest_makereport(
 
 
 def _is_retryable(item: pytest.Item, call: pytest.CallInfo[None]) -> bool:
-    """Whether a cluster test timed out, and a second attempt cannot hide lost data."""
-    marks = {mark.name for mark in item.iter_markers()}
-    if "ray" not in marks or call.excinfo is None or not _is_timeout(call.excinfo.value):
+    """Whether the setup of a cluster test timed out.
+
+    A test that has begun is never retried: it may have lost data, or found a real hang, before it
+    timed out, and a clean second attempt would hide that.
+    """
+    if call.when != "setup" or call.excinfo is None or not item.get_closest_marker("ray"):
         return False
-    if any(frame.name == assert_eventually.__name__ for frame in call.excinfo.traceback):
-        return False
-    # Tests that cause faults check their data last, so they may have lost some before the timeout.
-    traits = marks.union(getattr(item, "fixturenames", ()))
-    return call.when == "setup" or traits.isdisjoint(_MAY_CAUSE_FAULTS)
+    waits_for_data = any(
+        frame.name == assert_eventually.__name__ for frame in call.excinfo.traceback
+    )
+    return _is_timeout(call.excinfo.value) and not waits_for_data
 
 
 def _is_timeout(error: BaseException) -> bool:

@@ -1,4 +1,4 @@
-"""Runs one suite in a pytest process of its own, and retries cluster tests that timed out."""
+"""Runs one suite in a pytest process of its own, and retries setups of clusters that timed out."""
 
 from __future__ import annotations
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+from unittest.mock import Mock
 
 import psutil
 import pytest
@@ -48,7 +49,6 @@ PYTEST_INI = """
 [pytest]
 addopts = -p tests.suites.plugin -p xdist.plugin
 markers =
-    disruptive
     ray
     release
     xdist_group
@@ -115,7 +115,7 @@ class Repository:
 def repository(tmp_path, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    for variable in ("CI", "WORKERS", "PYTEST_ADDOPTS"):
+    for variable in ("CI", "EXAMPLES", "WORKERS", "PYTEST_ADDOPTS"):
         monkeypatch.delenv(variable, raising=False)
     return Repository(tmp_path)
 
@@ -195,6 +195,9 @@ def test_support_code_affects_the_suites_that_import_it(repository):
         "from tondo.app import doctor",
         "from tondo.app import (\n    other,\n    doctor as renamed,\n)",
         "from tondo.app.doctor import examine",
+        "from tondo.app import (  # noqa (why)\n    doctor,\n)",
+        "from tondo.app import other, \\\n    doctor",
+        "from ..app import doctor",
         "import tondo.app.doctor",
         "import os, tondo.app.doctor as doctor",
     ],
@@ -320,6 +323,14 @@ def test_a_failure_revokes_an_earlier_pass(repository, simulated):
     assert repository.affected() == ["left"]
 
 
+def test_an_interrupted_run_revokes_an_earlier_pass(repository, monkeypatch):
+    """People interrupt a run when they see a test fail."""
+    monkeypatch.setattr(command, "run_suite", Mock(side_effect=KeyboardInterrupt))
+    with pytest.raises(KeyboardInterrupt):
+        repository.run("run", "left")
+    assert repository.affected() == ["left"]
+
+
 def test_a_partial_run_is_not_recorded(repository, simulated, monkeypatch):
     """Arguments for pytest may have left tests out."""
     repository.write("source/left/code.py", "bug")
@@ -336,23 +347,26 @@ def test_an_unknown_suite_is_refused_before_anything_runs(repository, simulated,
     assert 'Suite "kafak" not found. Hint: run make suites' in capsys.readouterr().err
 
 
+SLOW_SETUP = """
+@pytest.fixture
+def cluster(request):
+    if first_try(request.node.originalname):
+        raise WaitTimeout
+"""
 RETRIES = """
 @pytest.mark.ray
 @pytest.mark.xdist_group("clusters")
 @pytest.mark.parametrize("name", ["ann@home"])
-def test_slow_once(name):
-    if first_try("slow_once"):
-        raise WaitTimeout
+def test_slow_setup(cluster, name):
+    pass
 
 @pytest.mark.ray
 def test_lost_data():
     assert not first_try("lost_data")
 
 @pytest.mark.ray
-def test_lost_data_then_slow_cleanup():
-    try:
-        assert not first_try("cleanup")
-    finally:
+def test_hangs():
+    if first_try("hangs"):
         raise WaitTimeout
 
 @pytest.mark.release
@@ -361,65 +375,51 @@ def test_long():
 """
 
 
-def test_a_timeout_is_retried_and_an_assertion_is_not(repository, capsys):
-    """A timeout during the cleanup after a failed assertion does not hide it."""
-    repository.write("checks/test_right.py", HEADER + RETRIES)
+def test_a_slow_setup_is_retried_and_a_test_that_has_begun_is_not(repository, capsys):
+    """The retried test is reported as flaky."""
+    repository.write("checks/test_right.py", HEADER + SLOW_SETUP + RETRIES)
     assert repository.run("run", "right") == 1
-    assert [repository.tries(name) for name in ("slow_once", "lost_data", "cleanup")] == [2, 1, 1]
+    assert [repository.tries(name) for name in ("test_slow_setup", "lost_data", "hangs")] == [
+        2,
+        1,
+        1,
+    ]
     output = capsys.readouterr().out
-    assert "passed alone): checks/test_right.py::test_slow_once[ann@home]\n" in output
+    assert "passed alone): checks/test_right.py::test_slow_setup[ann@home]\n" in output
     assert "\n2 failed, 0 passed, 1 flaky in " in output
     assert "right" in repository.affected()
 
 
-NO_SECOND_CHANCE = """
-@pytest.mark.ray
-def test_always_slow():
-    first_try("always")
-    raise WaitTimeout
-
-def test_without_a_cluster():
-    if first_try("no_cluster"):
-        raise WaitTimeout
-"""
-
-
-def test_only_cluster_tests_are_retried_and_only_once(repository):
-    """A second timeout is a failure."""
-    repository.write("checks/test_left.py", HEADER + NO_SECOND_CHANCE)
-    assert repository.run("run", "left") == 1
-    assert (repository.tries("always"), repository.tries("no_cluster")) == (2, 1)
-
-
-MAY_HAVE_LOST_DATA = """
-@pytest.fixture
-def ray_session():
-    pass
-
+SETUPS = """
 def time_out(name):
     first_try(name)
     raise WaitTimeout
 
-@pytest.mark.ray
-@pytest.mark.disruptive
-def test_after_a_kill():
-    time_out("kill")
-
-@pytest.mark.ray
-def test_on_the_shared_ray(ray_session):
-    time_out("ray")
-
-@pytest.mark.ray
-def test_while_data_is_missing():
-    assert_eventually(lambda: time_out("data"), 60, "the rows are there")
+@pytest.fixture
+def setup(request):
+    if request.param == "missing_data":
+        assert_eventually(lambda: time_out("missing_data"), 60, "the rows are there")
+    try:
+        assert request.param != "slow_cleanup"
+    finally:
+        time_out(request.param)
 """
 
 
-def test_a_timeout_that_may_hide_lost_data_is_not_retried(repository):
-    """A clean second attempt would say nothing about the first."""
-    repository.write("checks/test_left.py", HEADER + MAY_HAVE_LOST_DATA)
+@pytest.mark.parametrize(
+    ("mark", "tries"),
+    [("ray", {"always": 2, "missing_data": 1, "slow_cleanup": 1}), ("thorough", {"always": 1})],
+)
+def test_only_a_cluster_is_retried_and_only_once(repository, mark, tries):
+    """A timeout does not count if the setup was waiting for data, or an assertion had failed."""
+    test = f"""
+@pytest.mark.{mark}
+@pytest.mark.parametrize("setup", {list(tries)}, indirect=True)
+def test_it(setup): pass
+"""
+    repository.write("checks/test_left.py", HEADER + SETUPS + test)
     assert repository.run("run", "left") == 1
-    assert [repository.tries(name) for name in ("kill", "ray", "data")] == [1, 1, 1]
+    assert {name: repository.tries(name) for name in tries} == tries
 
 
 LEAKS_A_PROCESS = """
@@ -455,20 +455,12 @@ def test_a_slow_test_without_a_suite_fails_the_quick_one(repository, capfd):
     )
 
 
-SLOW_ONCE = """
-@pytest.mark.ray
-def test_first():
-    if first_try("first"):
-        raise WaitTimeout
-"""
-
-
 @pytest.mark.parametrize(
     ("first_test", "arguments"),
     [
         ("def test_first(): __import__('os')._exit(0)", ""),
         ("def test_first(): pytest.exit('enough', returncode=0)", ""),
-        (SLOW_ONCE, "-x"),
+        (SLOW_SETUP + "@pytest.mark.ray\ndef test_first(cluster): pass", "-x"),
     ],
     ids=["killed", "exited", "flaky"],
 )
