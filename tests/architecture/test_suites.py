@@ -9,16 +9,7 @@ import pytest
 from tests.suites.changes import RECORD, Checkout, read_passes
 from tests.suites.definitions import COMPLETE_RUN_MARKS, QUICK, ROOT, load_suites, matches
 
-SOURCE = (
-    "actors",
-    "app",
-    "configs",
-    "examples",
-    "features",
-    "genai_gateway",
-    "serving",
-    "training",
-)
+NOT_SOURCE = (".ci", "docs", "tests")
 SUITES = load_suites(ROOT)
 IN_CI = [suite for suite in SUITES.values() if suite.name != QUICK and not suite.complete_only]
 LONGEST_SUITE_SECONDS = 15 * 60
@@ -32,7 +23,8 @@ def checkout():
 def test_every_source_folder_belongs_to_a_suite(checkout):
     """A suite that protects a whole package does not count, so a new folder needs a decision."""
     patterns = [pattern for suite in IN_CI for pattern in suite.protects if "/" in pattern]
-    source = [PurePosixPath(file) for file in checkout.files if matches(file, SOURCE)]
+    in_folders = (file for file in checkout.files if "/" in file)
+    source = [PurePosixPath(file) for file in in_folders if not matches(file, NOT_SOURCE)]
     protected = {file.parent for file in source if matches(str(file), patterns)}
     unprotected = sorted(map(str, {file.parent for file in source} - protected))
     assert unprotected == [], "Add these folders to `protects` in tests/suites/suites.toml."
@@ -77,6 +69,7 @@ def test_every_suite_fits_into_ci():
         ("genai_gateway/providers/openai.py", "language-models"),
         ("configs/haproxy.cfg", "recovery"),
         ("docs/serving.md", "manual"),
+        ("app/surface/predictions.py", "platform"),
     ],
 )
 def test_a_file_affects_the_suite_that_tests_it(checkout, file, suite):

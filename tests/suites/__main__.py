@@ -85,10 +85,17 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
     print(f"\n=== {suite.name}: {suite.about}", flush=True)
     checkout = Checkout(root)
     digest = checkout.digest(suite)  # before the run, in case files are edited meanwhile
-    result = run_suite(checkout, suite, pytest_arguments)
-    incomplete = result.skipped or pytest_arguments or os.environ.get("PYTEST_ADDOPTS")
     # The quick suite always runs, so an everyday `make test` need not change a tracked file.
-    for record in [_PROGRESS] if suite.name == QUICK else [_PROGRESS, RECORD]:
+    records = [_PROGRESS] if suite.name == QUICK else [_PROGRESS, RECORD]
+    try:
+        result = run_suite(checkout, suite, pytest_arguments)
+    except (KeyboardInterrupt, SystemExit):  # perhaps because a test had failed
+        for record in records:
+            revoke_pass(root / record, suite.name)
+        raise
+    overrides = any(map(os.environ.get, ("EXAMPLES", "PYTEST_ADDOPTS")))
+    incomplete = result.skipped or pytest_arguments or overrides
+    for record in records:
         if result.failed:
             revoke_pass(root / record, suite.name)
         elif not incomplete:

@@ -7,14 +7,16 @@ inputs differ from those.
 
 from __future__ import annotations
 
+import ast
 import hashlib
 import json
+import posixpath
 import re
 import subprocess
 from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
 from functools import cache, cached_property
-from itertools import takewhile
+from itertools import accumulate, takewhile
 from pathlib import Path, PurePosixPath
 
 from tests.suites.definitions import QUICK, Suite, load_suites, matches
@@ -23,7 +25,6 @@ RECORD = "tests/suites/passed.json"
 _SHARED_INPUTS = ("pyproject.toml", "requirements-dev.lock")
 _RECENT_COMMITS = 500
 _TEST_MODULE = re.compile(r"(^|/)(test_[^/]*|[^/]*_test)\.py$")  # as in pytest
-_IMPORT = re.compile(r"^( *)(?:from ([\w.]+) )?import (\([^)]*\)|.*)", re.MULTILINE)
 
 
 class CheckoutError(Exception):
@@ -136,13 +137,13 @@ class Checkout:
         Going further would reach nearly all of the source from every suite.
         """
         reached: set[str] = set()
-        pending = list(tests)
+        pending, existing = list(tests), set(self.files)
         while pending:
             file = pending.pop()
-            if file not in reached and (self.root / file).is_file():
+            if file not in reached and file in existing:
                 reached.add(file)
                 if file.startswith("tests/") or _TEST_MODULE.search(file):
-                    pending += _imported_files(self.root / file)
+                    pending += _imported_files(file, (self.root / file).read_text())
         return reached
 
     def _git(self, *arguments: str) -> str:
@@ -156,23 +157,29 @@ class Checkout:
             ) from None
 
 
-def _imported_files(file: Path) -> Iterator[str]:
+def _imported_files(file: str, source: str) -> Iterator[str]:
     """The files of this repository that a module may import. Some of them may not exist."""
-    for indent, module in _imports_in(file.read_text()):
+    for node in _imports_in(source):
         # The fixtures of a conftest.py import the servers of all suites, each only when it is used.
-        if indent and file.name == "conftest.py":
+        if node.col_offset and file.endswith("conftest.py"):
             continue
-        path = module.removeprefix("tondo.").replace(".", "/")
-        yield from (f"{path}.py", f"{path}/__init__.py")
+        package: list[str] = []
+        if isinstance(node, ast.ImportFrom):
+            package += file.split("/")[: -node.level] if node.level else []
+            package += node.module.split(".") if node.module else []
+        for alias in node.names:
+            parts = [*package, *alias.name.split(".")]
+            if parts[0] == "tondo":  # its packages are the folders at the top
+                yield "tondo.py"
+                del parts[0]
+            for path in accumulate(parts, posixpath.join):
+                yield from (f"{path}.py", f"{path}/__init__.py")
 
 
 @cache
-def _imports_in(source: str) -> list[tuple[str, str]]:
-    """The indentation and the dotted name of each import. Parsing would be too slow."""
-    imports = []
-    for indent, package, names in _IMPORT.findall(source):
-        modules = re.findall(r"[\w.]+", names)
-        if package:
-            modules = [package, *(f"{package}.{name}" for name in modules)]
-        imports += [(indent, each) for each in modules if each.startswith(("tests", "tondo"))]
-    return imports
+def _imports_in(source: str) -> list[ast.Import | ast.ImportFrom]:
+    try:
+        nodes = ast.walk(ast.parse(source))
+    except SyntaxError:  # pytest will report it
+        return []
+    return [node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)]
