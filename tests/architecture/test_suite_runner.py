@@ -340,6 +340,28 @@ def test_a_partial_run_is_not_recorded(repository, simulated, monkeypatch):
     assert "left" in repository.affected()
 
 
+def test_a_run_during_which_files_changed_is_not_recorded(repository, monkeypatch):
+    """Otherwise `git stash` during the run would record a pass for the stashed code."""
+
+    def run_suite(checkout, suite, arguments):
+        repository.write("source/left/code.py", "")
+        return Result(suite.name, passed=1)
+
+    monkeypatch.setattr(command, "run_suite", run_suite)
+    repository.write("source/left/code.py", "bug")
+    assert repository.run("run", "left") == 0
+    repository.write("source/left/code.py", "bug")
+    assert "left" in repository.affected()
+
+
+@pytest.mark.parametrize("arguments", [["ci", "--seconds=999"], ["all"]], ids=["ci", "all"])
+def test_a_full_run_refuses_options_for_pytest(repository, simulated, monkeypatch, arguments):
+    """A leftover -k would make it pass without most tests."""
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-k one")
+    assert repository.run(*arguments) == 2
+    assert simulated.ran == []
+
+
 def test_an_unknown_suite_is_refused_before_anything_runs(repository, simulated, capsys):
     """The error says how to list the suites."""
     assert repository.run("run", "left", "kafak") == 2
@@ -401,6 +423,8 @@ def setup(request):
         assert_eventually(lambda: time_out("missing_data"), 60, "the rows are there")
     try:
         assert request.param != "slow_cleanup"
+        if request.param == "missing_row":
+            raise KeyError
     finally:
         time_out(request.param)
 """
@@ -408,10 +432,14 @@ def setup(request):
 
 @pytest.mark.parametrize(
     ("mark", "tries"),
-    [("ray", {"always": 2, "missing_data": 1, "slow_cleanup": 1}), ("thorough", {"always": 1})],
+    [
+        ("ray", {"always": 2, "missing_data": 1}),
+        ("ray", {"slow_cleanup": 1, "missing_row": 1}),
+        ("thorough", {"always": 1}),
+    ],
 )
 def test_only_a_cluster_is_retried_and_only_once(repository, mark, tries):
-    """A timeout does not count if the setup was waiting for data, or an assertion had failed."""
+    """A timeout does not count if the setup was waiting for data, or had already failed."""
     test = f"""
 @pytest.mark.{mark}
 @pytest.mark.parametrize("setup", {list(tries)}, indirect=True)

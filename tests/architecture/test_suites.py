@@ -30,6 +30,12 @@ def test_every_source_folder_belongs_to_a_suite(checkout):
     assert unprotected == [], "Add these folders to `protects` in tests/suites/suites.toml."
 
 
+def test_all_tests_are_where_the_suites_look(checkout):
+    """The tests in templates belong to users' projects."""
+    everywhere = [file for file in checkout.files if PurePosixPath(file).match("test_*.py")]
+    assert [file for file in everywhere if not matches(file, ["tests", "examples/templates"])] == []
+
+
 def test_every_pattern_matches_a_file(checkout):
     """Otherwise a suite would silently stop protecting code that has moved."""
     patterns = {pattern for suite in SUITES.values() for pattern in (*suite.files, *suite.protects)}

@@ -25,6 +25,8 @@ from tests.suites.runner import RESULTS, Result, run_suite
 from tests.suites.schedule import Budget, candidates
 
 _PROGRESS = f"{RESULTS}/progress.json"
+_OVERRIDES = ("EXAMPLES", "PYTEST_ADDOPTS")
+"""Environment variables that can make a suite test less."""
 
 
 def main(arguments: Sequence[str], root: Path = ROOT) -> int:
@@ -41,6 +43,9 @@ def _dispatch(options: argparse.Namespace, root: Path) -> int:
     if options.command == "list":
         _print_suites(root, suites)
         return 0
+    if options.command != "run" and (variables := [v for v in _OVERRIDES if os.environ.get(v)]):
+        names = " ".join(variables)
+        raise CheckoutError(f"{names} could leave tests out of this run. Hint: unset {names}")
     if options.command == "ci":
         results = _run_ci(root, suites, options.seconds)
     elif options.command == "all":
@@ -84,7 +89,7 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
     """Runs a suite. It counts as passed only if all of its tests ran and passed."""
     print(f"\n=== {suite.name}: {suite.about}", flush=True)
     checkout = Checkout(root)
-    digest = checkout.digest(suite)  # before the run, in case files are edited meanwhile
+    digest = checkout.digest(suite)
     # The quick suite always runs, so an everyday `make test` need not change a tracked file.
     records = [_PROGRESS] if suite.name == QUICK else [_PROGRESS, RECORD]
     try:
@@ -93,8 +98,10 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
         for record in records:
             revoke_pass(root / record, suite.name)
         raise
-    overrides = any(map(os.environ.get, ("EXAMPLES", "PYTEST_ADDOPTS")))
-    incomplete = result.skipped or pytest_arguments or overrides
+    incomplete = result.skipped or pytest_arguments or any(map(os.environ.get, _OVERRIDES))
+    if Checkout(root).digest(suite) != digest:
+        print(f"The inputs of {suite.name} changed during the run, so no pass is recorded.")
+        incomplete = True
     for record in records:
         if result.failed:
             revoke_pass(root / record, suite.name)

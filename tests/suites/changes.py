@@ -28,7 +28,7 @@ _TEST_MODULE = re.compile(r"(^|/)(test_[^/]*|[^/]*_test)\.py$")  # as in pytest
 
 
 class CheckoutError(Exception):
-    """The working tree cannot be used as it is. The message has a hint."""
+    """The working tree or the environment cannot be used as it is. The message has a hint."""
 
 
 @dataclass(frozen=True)

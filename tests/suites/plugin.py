@@ -113,10 +113,10 @@ def _is_retryable(item: pytest.Item, call: pytest.CallInfo[None]) -> bool:
 
 
 def _is_timeout(error: BaseException) -> bool:
-    """Whether something took too long, and no assertion had failed before that."""
+    """Whether something took too long, and nothing else had failed before that."""
     cause = error.__context__
     while cause is not None:
-        if isinstance(cause, AssertionError | pytest.fail.Exception):
+        if "Timeout" not in type(cause).__name__:  # each layer of a client has its own class
             return False
         cause = cause.__context__
     return isinstance(error, _TIMEOUTS)
