@@ -450,6 +450,33 @@ def test_it(setup): pass
     assert {name: repository.tries(name) for name in tries} == tries
 
 
+SLOW_SHUTDOWN = """
+@pytest.fixture(scope="module", params=["first", "second"])
+def cluster(request):
+    yield
+    if request.param == "first":
+        raise WaitTimeout
+
+@pytest.mark.ray
+def test_it(cluster):
+    pass
+"""
+
+
+def test_a_shutdown_that_hangs_is_not_retried(repository):
+    """It happens in the setup of the next test, which would pass alone."""
+    repository.write("checks/test_left.py", HEADER + SLOW_SHUTDOWN)
+    assert repository.run("run", "left") == 1
+
+
+def test_a_flaky_suite_stays_affected(repository):
+    """The run succeeds, but only a clean one is recorded."""
+    test = "@pytest.mark.ray\ndef test_it(cluster): pass"
+    repository.write("checks/test_left.py", HEADER + SLOW_SETUP + test)
+    assert repository.run("run", "left") == 0
+    assert repository.affected() == ["left"]
+
+
 LEAKS_A_PROCESS = """
 @pytest.fixture
 def server():
@@ -523,7 +550,11 @@ def test_skipped_tests_and_modules_are_no_pass(repository, monkeypatch, capsys, 
     assert "left" in repository.affected()
 
 
-@pytest.mark.parametrize("source", ["", "import missing_module"], ids=["empty", "broken"])
+@pytest.mark.parametrize(
+    "source",
+    ["", "import missing_module", "import pytest; pytest.exit('no server', returncode=0)"],
+    ids=["empty", "broken", "exits"],
+)
 def test_a_suite_that_runs_no_test_fails(repository, source):
     """It is never recorded as a pass."""
     repository.write("checks/test_left.py", f"# changed\n{source}")

@@ -98,7 +98,8 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
         for record in records:
             revoke_pass(root / record, suite.name)
         raise
-    incomplete = result.skipped or pytest_arguments or any(map(os.environ.get, _OVERRIDES))
+    overrides = pytest_arguments or any(map(os.environ.get, _OVERRIDES))
+    incomplete = result.skipped or result.flaky or overrides
     if Checkout(root).digest(suite) != digest:
         print(f"The inputs of {suite.name} changed during the run, so no pass is recorded.")
         incomplete = True

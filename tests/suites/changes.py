@@ -86,9 +86,10 @@ class Checkout:
         tests = self.test_files(suite)
         folders = {folder for test in tests for folder in PurePosixPath(test).parents}
         conftests = [f"{folder}/conftest.py" for folder in folders]
+        servers = [f"tests/servers/{server}.py" for server in suite.servers]
         patterns = [*suite.protects, *_SHARED_INPUTS]
         listed = {file for file in self.files if matches(file, patterns)} - {RECORD}
-        return listed | self._with_imports([*tests, *conftests])
+        return listed | self._with_imports([*tests, *conftests, *servers])
 
     def digest(self, suite: Suite) -> str:
         """A hash of how the suite runs, and of the names and contents of its inputs."""

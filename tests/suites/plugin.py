@@ -18,6 +18,8 @@ from tests.installation import WaitTimeout, assert_eventually
 from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
 
 _TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
+_NEVER_RETRIED = (assert_eventually.__name__, "__exit__", "_teardown_yield_fixture")
+"""Functions that wait for data, or shut down an earlier cluster, which a retry would not repeat."""
 _ALLOCATIONS_PER_COLLECTION = 50_000
 _ORPHAN = pytest.StashKey[bool]()
 _FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
@@ -106,10 +108,8 @@ def _is_retryable(item: pytest.Item, call: pytest.CallInfo[None]) -> bool:
     """
     if call.when != "setup" or call.excinfo is None or not item.get_closest_marker("ray"):
         return False
-    waits_for_data = any(
-        frame.name == assert_eventually.__name__ for frame in call.excinfo.traceback
-    )
-    return _is_timeout(call.excinfo.value) and not waits_for_data
+    functions = {frame.name for frame in call.excinfo.traceback}
+    return _is_timeout(call.excinfo.value) and functions.isdisjoint(_NEVER_RETRIED)
 
 
 def _is_timeout(error: BaseException) -> bool:
@@ -152,12 +152,11 @@ class _Report:
             self._finished.add(test)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        selected = 0 if session.config.option.collectonly else session.testscollected
         content = {
             "failed": {test: {"retryable": value} for test, value in self._retryable.items()},
             "passed": len(self._finished - self._skipped - self._retryable.keys()),
             "skipped": sorted(self._skipped),
-            "unfinished": max(0, selected - len(self._finished)),
+            "unfinished": max(0, session.testscollected - len(self._finished)),
             "fixtures": {name: round(s, 3) for name, s in self._fixtures.most_common()},
             "tests": {test: round(s, 3) for test, s in self._tests.most_common()},
         }
