@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 from unittest.mock import Mock
 
@@ -341,16 +342,17 @@ def test_a_partial_run_is_not_recorded(repository, simulated, monkeypatch):
 
 
 def test_a_run_during_which_files_changed_is_not_recorded(repository, monkeypatch):
-    """Otherwise `git stash` during the run would record a pass for the stashed code."""
+    """Otherwise a stash and pop during the run would record a pass for the stashed code."""
 
     def run_suite(checkout, suite, arguments):
         repository.write("source/left/code.py", "")
+        repository.write("source/left/code.py", "bug")
         return Result(suite.name, passed=1)
 
     monkeypatch.setattr(command, "run_suite", run_suite)
     repository.write("source/left/code.py", "bug")
+    os.utime(repository.root / "source/left/code.py", (0, 0))
     assert repository.run("run", "left") == 0
-    repository.write("source/left/code.py", "bug")
     assert "left" in repository.affected()
 
 
@@ -453,9 +455,11 @@ def test_it(setup): pass
 SLOW_SHUTDOWN = """
 @pytest.fixture(scope="module", params=["first", "second"])
 def cluster(request):
-    yield
-    if request.param == "first":
-        raise WaitTimeout
+    def stop():
+        if request.param == "first":
+            raise WaitTimeout
+
+    request.addfinalizer(stop)
 
 @pytest.mark.ray
 def test_it(cluster):
@@ -525,6 +529,15 @@ def test_a_run_that_stops_early_fails(repository, first_test, arguments):
     assert repository.run("run", "left", f"--pytest={arguments}") == 1
 
 
+def test_a_filter_in_the_configuration_fails_the_suite(repository):
+    """It would leave tests out of every run."""
+    repository.write("pytest.ini", PYTEST_INI.replace("addopts =", "addopts = -k first"))
+    repository.write(
+        "checks/test_left.py", HEADER + "def test_first(): pass\ndef test_second(): pass"
+    )
+    assert repository.run("run", "left") == 1
+
+
 SKIPS = """
 @pytest.mark.xfail(strict=True)
 def test_known_bug():
@@ -538,15 +551,17 @@ def test_without_its_server():
 """
 
 
-@pytest.mark.parametrize(("ci", "status"), [("", 0), ("true", 1)])
-def test_skipped_tests_and_modules_are_no_pass(repository, monkeypatch, capsys, ci, status):
+@pytest.mark.parametrize(
+    ("ci", "status", "counts"), [("", 0, "1 passed, 3 skipped"), ("true", 1, "3 failed, 1 passed")]
+)
+def test_skips_are_not_a_pass(repository, monkeypatch, capsys, ci, status, counts):
     """In CI they fail the suite. An expected failure counts as a skip."""
     monkeypatch.setenv("CI", ci)
     repository.write(DEFINITIONS, SUITES.replace("checks/test_left.py", "checks/*left*"))
     repository.write("checks/test_left.py", HEADER + SKIPS)
     repository.write("checks/left_test.py", HEADER + "pytest.importorskip('missing_module')")
     assert repository.run("run", "left") == status
-    assert "1 passed, 3 skipped in " in capsys.readouterr().out
+    assert f"\n{counts} in " in capsys.readouterr().out
     assert "left" in repository.affected()
 
 

@@ -23,6 +23,7 @@ def checkout():
 def test_every_source_folder_belongs_to_a_suite(checkout):
     """A suite that protects a whole package does not count, so a new folder needs a decision."""
     patterns = [pattern for suite in IN_CI for pattern in suite.protects if "/" in pattern]
+    patterns = [pattern for pattern in patterns if "*/" not in pattern]  # these name no folder
     in_folders = (file for file in checkout.files if "/" in file)
     source = [PurePosixPath(file) for file in in_folders if not matches(file, NOT_SOURCE)]
     protected = {file.parent for file in source if matches(str(file), patterns)}

@@ -89,7 +89,7 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
     """Runs a suite. It counts as passed only if all of its tests ran and passed."""
     print(f"\n=== {suite.name}: {suite.about}", flush=True)
     checkout = Checkout(root)
-    digest = checkout.digest(suite)
+    modified_times, digest = checkout.modified_times(suite), checkout.digest(suite)
     # The quick suite always runs, so an everyday `make test` need not change a tracked file.
     records = [_PROGRESS] if suite.name == QUICK else [_PROGRESS, RECORD]
     try:
@@ -100,7 +100,7 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
         raise
     overrides = pytest_arguments or any(map(os.environ.get, _OVERRIDES))
     incomplete = result.skipped or result.flaky or overrides
-    if Checkout(root).digest(suite) != digest:
+    if Checkout(root).modified_times(suite) != modified_times:
         print(f"The inputs of {suite.name} changed during the run, so no pass is recorded.")
         incomplete = True
     for record in records:

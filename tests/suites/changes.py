@@ -99,6 +99,10 @@ class Checkout:
             total.update(file.encode() + hashlib.sha256((self.root / file).read_bytes()).digest())
         return total.hexdigest()[:16]
 
+    def modified_times(self, suite: Suite) -> dict[str, int]:
+        """When each input was last written. Unlike the digest, this shows an undone change."""
+        return {file: (self.root / file).stat().st_mtime_ns for file in self.inputs(suite)}
+
     def age(self, suite: Suite) -> int:
         """How recently the suite's inputs changed: 0 if uncommitted, 1 in HEAD, and so on."""
         inputs = self.inputs(suite)

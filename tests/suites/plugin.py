@@ -18,7 +18,7 @@ from tests.installation import WaitTimeout, assert_eventually
 from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
 
 _TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
-_NEVER_RETRIED = (assert_eventually.__name__, "__exit__", "_teardown_yield_fixture")
+_NEVER_RETRIED = (assert_eventually.__name__, "__exit__", pytest.FixtureDef.finish.__name__)
 """Functions that wait for data, or shut down an earlier cluster, which a retry would not repeat."""
 _ALLOCATIONS_PER_COLLECTION = 50_000
 _ORPHAN = pytest.StashKey[bool]()
@@ -152,7 +152,9 @@ class _Report:
             self._finished.add(test)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        filters = ("keyword", "markexpr", "deselect", "ignore", "ignore_glob", "lf")
         content = {
+            "filtered": any(session.config.getoption(name, None) for name in filters),
             "failed": {test: {"retryable": value} for test, value in self._retryable.items()},
             "passed": len(self._finished - self._skipped - self._retryable.keys()),
             "skipped": sorted(self._skipped),
