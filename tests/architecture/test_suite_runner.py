@@ -143,7 +143,7 @@ def simulated(monkeypatch):
     return simulation
 
 
-@pytest.mark.parametrize("change", ["edit", "add", "delete", "rename"])
+@pytest.mark.parametrize("change", ["edit", "add", "delete", "chmod", "rename"])
 def test_any_change_affects_the_most_specific_suite_first(repository, change):
     """This holds before the change is committed, and afterwards."""
     assert repository.affected() == []
@@ -154,6 +154,8 @@ def test_any_change_affects_the_most_specific_suite_first(repository, change):
         code.with_name("new.py").touch()
     elif change == "delete":
         code.unlink()
+    elif change == "chmod":
+        code.chmod(0o755)
     else:
         code.rename(code.with_name("other.py"))
     assert repository.affected() == ["left", "wide"]
@@ -473,10 +475,12 @@ def test_a_shutdown_that_hangs_is_not_retried(repository):
     assert repository.run("run", "left") == 1
 
 
-def test_a_flaky_suite_stays_affected(repository):
-    """The run succeeds, but only a clean one is recorded."""
+def test_a_flaky_suite_becomes_affected(repository):
+    """The run succeeds, but it revokes the suite's earlier pass."""
     test = "@pytest.mark.ray\ndef test_it(cluster): pass"
     repository.write("checks/test_left.py", HEADER + SLOW_SETUP + test)
+    digest = Checkout(repository.root).digest(load_suites(repository.root)["left"])
+    record_pass(repository.root / RECORD, "left", Pass(digest, 100))
     assert repository.run("run", "left") == 0
     assert repository.affected() == ["left"]
 
@@ -520,8 +524,9 @@ def test_a_slow_test_without_a_suite_fails_the_quick_one(repository, capfd):
         ("def test_first(): __import__('os')._exit(0)", ""),
         ("def test_first(): pytest.exit('enough', returncode=0)", ""),
         (SLOW_SETUP + "@pytest.mark.ray\ndef test_first(cluster): pass", "-x"),
+        ("def test_first(): pass", "--setup-only"),
     ],
-    ids=["killed", "exited", "flaky"],
+    ids=["killed", "exited", "flaky", "only setups"],
 )
 def test_a_run_that_stops_early_fails(repository, first_test, arguments):
     """Whatever pytest's exit status, every selected test must have run."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import PurePosixPath
 
 import pytest
@@ -32,9 +33,10 @@ def test_every_source_folder_belongs_to_a_suite(checkout):
 
 
 def test_all_tests_are_where_the_suites_look(checkout):
-    """The tests in templates belong to users' projects."""
-    everywhere = [file for file in checkout.files if PurePosixPath(file).match("test_*.py")]
-    assert [file for file in everywhere if not matches(file, ["tests", "examples/templates"])] == []
+    """The tests in templates belong to users' projects, and view_test.py is source."""
+    everywhere = checkout.test_files(replace(SUITES[QUICK], files=["*"]))
+    elsewhere = ["examples/templates", "features/view_test.py"]
+    assert [file for file in everywhere if not matches(file, ["tests", *elsewhere])] == []
 
 
 def test_every_pattern_matches_a_file(checkout):

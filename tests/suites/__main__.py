@@ -99,12 +99,12 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
             revoke_pass(root / record, suite.name)
         raise
     overrides = pytest_arguments or any(map(os.environ.get, _OVERRIDES))
-    incomplete = result.skipped or result.flaky or overrides
+    incomplete = result.skipped or overrides
     if Checkout(root).modified_times(suite) != modified_times:
         print(f"The inputs of {suite.name} changed during the run, so no pass is recorded.")
         incomplete = True
     for record in records:
-        if result.failed:
+        if result.failed or result.flaky:
             revoke_pass(root / record, suite.name)
         elif not incomplete:
             record_pass(root / record, suite.name, Pass(digest, round(result.seconds)))

@@ -10,6 +10,7 @@ from __future__ import annotations
 import ast
 import hashlib
 import json
+import os
 import posixpath
 import re
 import subprocess
@@ -22,7 +23,7 @@ from pathlib import Path, PurePosixPath
 from tests.suites.definitions import QUICK, Suite, load_suites, matches
 
 RECORD = "tests/suites/passed.json"
-_SHARED_INPUTS = ("pyproject.toml", "requirements-dev.lock")
+_SHARED_INPUTS = ("pyproject.toml", "*pytest.ini", "*pytest.toml", "requirements-dev.lock")
 _RECENT_COMMITS = 500
 _TEST_MODULE = re.compile(r"(^|/)(test_[^/]*|[^/]*_test)\.py$")  # as in pytest
 
@@ -92,11 +93,13 @@ class Checkout:
         return listed | self._with_imports([*tests, *conftests, *servers])
 
     def digest(self, suite: Suite) -> str:
-        """A hash of how the suite runs, and of the names and contents of its inputs."""
+        """A hash of how the suite runs, and of the names, modes and contents of its inputs."""
         selection = (suite.mark, suite.rerun, self._claimed_earlier(suite))
         total = hashlib.sha256(repr((selection, suite.examples, suite.environment)).encode())
         for file in sorted(self.inputs(suite)):
-            total.update(file.encode() + hashlib.sha256((self.root / file).read_bytes()).digest())
+            path = self.root / file
+            total.update(f"{file} {os.access(path, os.X_OK)}".encode())
+            total.update(hashlib.sha256(path.read_bytes()).digest())
         return total.hexdigest()[:16]
 
     def modified_times(self, suite: Suite) -> dict[str, int]:

@@ -148,7 +148,7 @@ class _Report:
             self._retryable[test] &= getattr(report, "retryable", False)
         elif report.skipped:
             self._skipped.add(test)
-        if report.when == "teardown" or report.failed:
+        if report.when == "call" or not report.passed:
             self._finished.add(test)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
