@@ -201,6 +201,7 @@ def test_support_code_affects_the_suites_that_import_it(repository):
         "from tondo.app import (  # noqa (why)\n    doctor,\n)",
         "from tondo.app import other, \\\n    doctor",
         "from ..app import doctor",
+        "\ufeffimport tondo.app.doctor",
         "import tondo.app.doctor",
         "import os, tondo.app.doctor as doctor",
     ],
@@ -218,7 +219,7 @@ def test_a_conftest_adds_only_what_it_always_imports(repository):
     """Its fixtures import the servers of other suites."""
     repository.write("tests/left/test_left.py", "")
     repository.write(DEFINITIONS, SUITES.replace("checks/test_left.py", "tests/left"))
-    conftest = "from tests.shop import a\ndef server():\n    from tests.kafka import b\n"
+    conftest = "if True:\n    import tests.shop\ndef server():\n    import tests.kafka\n"
     repository.write("tests/conftest.py", conftest)
     for name in ("shop", "kafka"):
         repository.write(f"tests/{name}.py", "")
@@ -425,6 +426,9 @@ def time_out(name):
 def setup(request):
     if request.param == "missing_data":
         assert_eventually(lambda: time_out("missing_data"), 60, "the rows are there")
+    if request.param == "chained":
+        first_try("chained")
+        raise WaitTimeout from AssertionError("rows were lost")
     try:
         assert request.param != "slow_cleanup"
         if request.param == "missing_row":
@@ -438,7 +442,7 @@ def setup(request):
     ("mark", "tries"),
     [
         ("ray", {"always": 2, "missing_data": 1}),
-        ("ray", {"slow_cleanup": 1, "missing_row": 1}),
+        ("ray", {"slow_cleanup": 1, "missing_row": 1, "chained": 1}),
         ("thorough", {"always": 1}),
     ],
 )
@@ -534,9 +538,17 @@ def test_a_run_that_stops_early_fails(repository, first_test, arguments):
     assert repository.run("run", "left", f"--pytest={arguments}") == 1
 
 
-def test_a_filter_in_the_configuration_fails_the_suite(repository):
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("pytest.ini", PYTEST_INI.replace("addopts =", "addopts = -k first")),
+        ("checks/conftest.py", "def pytest_collection_modifyitems(items): del items[1:]"),
+    ],
+    ids=["option", "hook"],
+)
+def test_a_permanent_filter_fails_the_suite(repository, file, text):
     """It would leave tests out of every run."""
-    repository.write("pytest.ini", PYTEST_INI.replace("addopts =", "addopts = -k first"))
+    repository.write(file, text)
     repository.write(
         "checks/test_left.py", HEADER + "def test_first(): pass\ndef test_second(): pass"
     )

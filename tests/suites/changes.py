@@ -151,7 +151,7 @@ class Checkout:
             if file not in reached and file in existing:
                 reached.add(file)
                 if file.startswith("tests/") or _TEST_MODULE.search(file):
-                    pending += _imported_files(file, (self.root / file).read_text())
+                    pending += _imported_files(file, (self.root / file).read_bytes())
         return reached
 
     def _git(self, *arguments: str) -> str:
@@ -165,12 +165,10 @@ class Checkout:
             ) from None
 
 
-def _imported_files(file: str, source: str) -> Iterator[str]:
+def _imported_files(file: str, source: bytes) -> Iterator[str]:
     """The files of this repository that a module may import. Some of them may not exist."""
-    for node in _imports_in(source):
-        # The fixtures of a conftest.py import the servers of all suites, each only when it is used.
-        if node.col_offset and file.endswith("conftest.py"):
-            continue
+    # The fixtures of a conftest.py import the servers of all suites, each only when it is used.
+    for node in _imports_in(source, in_functions=not file.endswith("conftest.py")):
         package: list[str] = []
         if isinstance(node, ast.ImportFrom):
             package += file.split("/")[: -node.level] if node.level else []
@@ -185,9 +183,18 @@ def _imported_files(file: str, source: str) -> Iterator[str]:
 
 
 @cache
-def _imports_in(source: str) -> list[ast.Import | ast.ImportFrom]:
+def _imports_in(source: bytes, in_functions: bool) -> list[ast.Import | ast.ImportFrom]:
     try:
-        nodes = ast.walk(ast.parse(source))
+        pending: list[ast.AST] = [ast.parse(source)]
     except SyntaxError:  # pytest will report it
         return []
-    return [node for node in nodes if isinstance(node, ast.Import | ast.ImportFrom)]
+    imports = []
+    while pending:
+        node = pending.pop()
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            imports.append(node)
+        elif isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
+            pending += node.orelse
+        elif in_functions or not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
+            pending += ast.iter_child_nodes(node)
+    return imports

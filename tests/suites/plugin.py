@@ -22,6 +22,7 @@ _NEVER_RETRIED = (assert_eventually.__name__, "__exit__", pytest.FixtureDef.fini
 """Functions that wait for data, or shut down an earlier cluster, which a retry would not repeat."""
 _ALLOCATIONS_PER_COLLECTION = 50_000
 _ORPHAN = pytest.StashKey[bool]()
+_FILTERED = pytest.StashKey[bool]()
 _FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
 
 
@@ -47,7 +48,9 @@ def pytest_collection_modifyitems(
     config: pytest.Config, items: list[pytest.Item]
 ) -> Generator[None]:
     """Keeps the tests of the chosen suite, once conftest.py has added its marks."""
+    collected = len(items)
     yield
+    config.stash[_FILTERED] = len(items) < collected  # by -k, -m, --deselect or another hook
     suites = load_suites(config.rootpath)
     chosen = suites[name] if (name := config.getoption("--suite")) else None
     kept, dropped = [], []
@@ -96,6 +99,7 @@ def pytest_runtest_makereport(
     report = yield
     report.fixture_seconds = dict(item.config.stash[_FIXTURE_SECONDS])
     item.config.stash[_FIXTURE_SECONDS].clear()
+    report.filtered = item.config.stash[_FILTERED]
     report.retryable = _is_retryable(item, call)
     return report
 
@@ -108,18 +112,17 @@ def _is_retryable(item: pytest.Item, call: pytest.CallInfo[None]) -> bool:
     """
     if call.when != "setup" or call.excinfo is None or not item.get_closest_marker("ray"):
         return False
-    functions = {frame.name for frame in call.excinfo.traceback}
-    return _is_timeout(call.excinfo.value) and functions.isdisjoint(_NEVER_RETRIED)
+    error, functions = call.excinfo.value, {frame.name for frame in call.excinfo.traceback}
+    return (
+        isinstance(error, _TIMEOUTS) and _is_timeout(error) and functions.isdisjoint(_NEVER_RETRIED)
+    )
 
 
 def _is_timeout(error: BaseException) -> bool:
     """Whether something took too long, and nothing else had failed before that."""
-    cause = error.__context__
-    while cause is not None:
-        if "Timeout" not in type(cause).__name__:  # each layer of a client has its own class
-            return False
-        cause = cause.__context__
-    return isinstance(error, _TIMEOUTS)
+    causes = [cause for cause in (error.__cause__, error.__context__) if cause is not None]
+    # Each layer of a client has its own class, so the name is all that they have in common.
+    return "Timeout" in type(error).__name__ and all(map(_is_timeout, causes))
 
 
 class _Report:
@@ -132,6 +135,7 @@ class _Report:
         self._retryable: dict[str, bool] = defaultdict(lambda: True)
         self._skipped: set[str] = set()
         self._finished: set[str] = set()
+        self._filtered = False
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
@@ -144,6 +148,7 @@ class _Report:
         self._tests[test] += report.duration
         # xdist makes up the report for a crashed worker, without our attributes.
         self._fixtures.update(getattr(report, "fixture_seconds", {}))
+        self._filtered |= getattr(report, "filtered", False)
         if report.failed:
             self._retryable[test] &= getattr(report, "retryable", False)
         elif report.skipped:
@@ -152,9 +157,8 @@ class _Report:
             self._finished.add(test)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        filters = ("keyword", "markexpr", "deselect", "ignore", "ignore_glob", "lf")
         content = {
-            "filtered": any(session.config.getoption(name, None) for name in filters),
+            "filtered": self._filtered,
             "failed": {test: {"retryable": value} for test, value in self._retryable.items()},
             "passed": len(self._finished - self._skipped - self._retryable.keys()),
             "skipped": sorted(self._skipped),

@@ -86,7 +86,7 @@ def _run_tests(checkout: Checkout, suite: Suite, python: str, extra: Sequence[st
     if report["unfinished"] and not result.failed:
         result.failed.append(f"pytest stopped early; tests not run: {report['unfinished']}")
     if report.get("filtered") and not (extra or os.environ.get("PYTEST_ADDOPTS")):
-        result.failed.append("pytest's configuration leaves tests out; remove that from addopts")
+        result.failed.append("an option in addopts, or a hook in a conftest.py, leaves tests out")
     if not (result.passed or result.failed or result.flaky or result.skipped):
         result.failed.append("no test ran")
     if os.environ.get("CI"):
