@@ -538,13 +538,24 @@ def test_a_run_that_stops_early_fails(repository, first_test, arguments):
     assert repository.run("run", "left", f"--pytest={arguments}") == 1
 
 
+DROPPING_WRAPPER = """
+import pytest
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items):
+    yield
+    del items[1:]
+"""
+
+
 @pytest.mark.parametrize(
     ("file", "text"),
     [
         ("pytest.ini", PYTEST_INI.replace("addopts =", "addopts = -k first")),
         ("checks/conftest.py", "def pytest_collection_modifyitems(items): del items[1:]"),
+        ("checks/conftest.py", DROPPING_WRAPPER),
     ],
-    ids=["option", "hook"],
+    ids=["option", "hook", "wrapper"],
 )
 def test_a_permanent_filter_fails_the_suite(repository, file, text):
     """It would leave tests out of every run."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 from pathlib import PurePosixPath
 
@@ -37,6 +38,13 @@ def test_all_tests_are_where_the_suites_look(checkout):
     everywhere = checkout.test_files(replace(SUITES[QUICK], files=["*"]))
     elsewhere = ["examples/templates", "features/view_test.py"]
     assert [file for file in everywhere if not matches(file, ["tests", *elsewhere])] == []
+
+
+def test_every_test_file_has_a_test(checkout):
+    """Pytest silently ignores tests whose names do not begin as it expects."""
+    a_test = re.compile(r"^(def test_|class Test)", re.MULTILINE)
+    files = checkout.test_files(SUITES[QUICK])
+    assert [file for file in files if not a_test.search((ROOT / file).read_text())] == []
 
 
 def test_every_pattern_matches_a_file(checkout):
