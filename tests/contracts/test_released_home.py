@@ -167,19 +167,19 @@ def test_the_gateway_goes_on_with_its_books(shop: Path, monkeypatch: pytest.Monk
     monkeypatch.setattr(SystemClock, "now", lambda _: ANSWERS["now"])
     platform = open_platform()
     (before,) = read_balances(platform)
-    asyncio.run(chat(platform))
+    asyncio.run(chat(platform, "first"))
     (first,) = read_balances(platform)
-    asyncio.run(chat(platform))
+    asyncio.run(chat(platform, "second"))
     (second,) = read_balances(platform)
     cost = second.settled - first.settled
     assert min(before.settled, cost) > 0
     assert first == replace(before, settled=before.settled + cost)
 
 
-async def chat(platform: Platform) -> None:
-    """One request to the gateway of an installation."""
+async def chat(platform: Platform, replica: str) -> None:
+    """One request to a new replica of the gateway, which needs a name of its own."""
     ledger = SqliteLedger(SystemClock(), LlmHome.of(platform).ledger)
-    gateway = make_gateway(platform, "another", ledger, NoMetrics())
+    gateway = make_gateway(platform, replica, ledger, NoMetrics())
     body = {"model": "echo", "messages": [{"role": "user", "content": "Where is my order?"}]}
     headers = {"authorization": f"Bearer {ANSWERS['keys']['gateway']}"}
     assert (await ask(gateway, "/v1/chat/completions", body, headers=headers)).status == 200
