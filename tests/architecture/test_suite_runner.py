@@ -244,6 +244,14 @@ def test_a_suite_is_affected_when_tests_move_to_it(repository, simulated):
     assert repository.affected() == ["left"]
 
 
+def test_a_suite_is_affected_when_an_input_becomes_one_of_its_tests(repository, simulated):
+    """Its files are the same as before, but more of them run."""
+    repository.write("source/left/test_extra.py", "")
+    assert repository.run("run", "left") == 0
+    repository.write(DEFINITIONS, SUITES.replace('test_left.py"', 'test_left.py", "source/left"'))
+    assert "left" in repository.affected()
+
+
 def test_passes_of_neighbouring_suites_merge(repository):
     """Two branches each record one suite."""
     repository.git("branch", "other")

@@ -42,7 +42,7 @@ def test_all_tests_are_where_the_suites_look(checkout):
 
 def test_every_test_file_has_a_test(checkout):
     """Pytest silently ignores tests whose names do not begin as it expects."""
-    a_test = re.compile(r"^(def test_|class Test)", re.MULTILINE)
+    a_test = re.compile(r"^(def test_|class Test|from tests\S+ import \*)", re.MULTILINE)
     files = checkout.test_files(SUITES[QUICK])
     assert [file for file in files if not a_test.search((ROOT / file).read_text())] == []
 

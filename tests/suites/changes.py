@@ -94,8 +94,9 @@ class Checkout:
 
     def digest(self, suite: Suite) -> str:
         """A hash of how the suite runs, and of the names, modes and contents of its inputs."""
-        selection = (suite.mark, suite.rerun, self._claimed_earlier(suite))
-        total = hashlib.sha256(repr((selection, suite.examples, suite.environment)).encode())
+        selection = (self.test_files(suite), suite.mark, suite.rerun, self._claimed_earlier(suite))
+        conditions = (suite.examples, suite.environment, suite.workers)
+        total = hashlib.sha256(repr((selection, conditions)).encode())
         for file in sorted(self.inputs(suite)):
             path = self.root / file
             total.update(f"{file} {os.access(path, os.X_OK)}".encode())
