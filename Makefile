@@ -76,7 +76,7 @@ test: setup ## run the fast tests, or others: make test SUITE=kafka PYTEST="-k w
 	@$(SUITES) run $(SUITE) --pytest="$$PYTEST"
 
 test-all: setup ## run every suite (needs Linux and root); continue with RESUME=1
-	@CI=true $(SUITES) all $(if $(filter-out 0,$(RESUME)),--resume)
+	@CI=true $(SUITES) all $(if $(filter 1 yes true,$(RESUME)),--resume)
 
 suites: setup ## list the suites, and which of them your changes affect
 	@$(SUITES) list

@@ -44,7 +44,7 @@ _never = threading.Event()
 
 
 class WaitTimeout(Exception):
-    """The platform did not reach a state in time. Unlike a failed assertion, it may be retried."""
+    """The platform did not reach a state in time. If this happens in setup, it is retried."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,8 +208,8 @@ def wait_until(
 ) -> Any:
     """Waits for a state, such as a process being back, and returns the condition's value.
 
-    Raises WaitTimeout, after which the test may be retried. For a condition about data, use
-    ``assert_eventually``.
+    Raises WaitTimeout; a test is retried only if that happens in its setup. For a condition about
+    data, use ``assert_eventually``.
     """
     if result := _poll(condition, seconds, max_pause_s):
         return result
