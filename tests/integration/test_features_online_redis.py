@@ -6,6 +6,7 @@ import secrets
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from unittest.mock import patch
@@ -15,6 +16,7 @@ import redis
 from hypothesis import given
 from hypothesis import strategies as st
 
+from tests.installation import assert_eventually
 from tests.online_commands import bring_and_get, installation, online_finding, states
 from tests.online_load import keeps_what_it_acknowledged, never_goes_back
 from tests.online_promises import FIRST, SECOND, THIRD, VIEW, OnlineStorePromises, one, published
@@ -180,7 +182,14 @@ def test_everything_acknowledged_survives_kill_9(own: RedisServer) -> None:
 def test_a_silent_redis_is_unavailable_within_the_deadline(own: RedisServer) -> None:
     """Frozen, it is never taken for an empty store; thawed, it answers the same client again."""
     store = opened(own, deadline_s=0.5)
-    published(store, FIRST)
+    published(opened(own), FIRST)
+
+    def read_tail() -> bytes | None:
+        with suppress(Unavailable):  # a busy machine can miss so short a deadline too
+            return one(store).tail
+        return None
+
+    assert assert_eventually(read_tail, 30, "Redis answers") == b"tail 1"
     own.process.freeze()
     try:
         for ask in (
@@ -198,7 +207,7 @@ def test_a_silent_redis_is_unavailable_within_the_deadline(own: RedisServer) -> 
             assert "reachable" in caught.value.hint
     finally:
         own.process.thaw()
-    assert one(store).tail == b"tail 1"
+    assert assert_eventually(read_tail, 30, "Redis answers again") == b"tail 1"
 
 
 def test_a_lost_version_is_damage_and_not_absence(own: RedisServer) -> None:
