@@ -24,7 +24,15 @@ from tondo.app.api.routing import Routes
 from tondo.app.control.catalog import Catalog
 from tondo.app.errors import TondoError
 from tondo.app.lifecycle.observing import known_metrics
-from tondo.app.operations import gateway, models, overview, resources, running
+from tondo.app.operations import (
+    diagnostics,
+    gateway,
+    models,
+    overview,
+    resources,
+    running,
+    trainings,
+)
 from tondo.app.platform.compose import Platform
 
 _OPEN_PAGES = (f"{HOME}/{page}" for page in ("enter", "live.js", "sign-in"))
@@ -35,7 +43,7 @@ GROUPS = (
     features.routes,
     data.routes,
     Routes("Models", models),
-    Routes("Operations", running, overview),
+    Routes("Operations", diagnostics, running, trainings, overview),
     Routes("GenAI Gateway", gateway),
     observations.routes,
     administration.routes,

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from types import ModuleType
 
     from tondo.app.operations import data as data
+    from tondo.app.operations import diagnostics as diagnostics
     from tondo.app.operations import features as features
     from tondo.app.operations import gateway as gateway
     from tondo.app.operations import lake as lake
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from tondo.app.operations import people as people
     from tondo.app.operations import resources as resources
     from tondo.app.operations import running as running
+    from tondo.app.operations import trainings as trainings
     from tondo.app.operations import transfer as transfer
 else:
 

@@ -19,6 +19,7 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from tondo.app.operations import (
     data,
+    diagnostics,
     features,
     gateway,
     lake,
@@ -27,6 +28,7 @@ from tondo.app.operations import (
     people,
     resources,
     running,
+    trainings,
     transfer,
 )
 from tondo.app.operations.declaring import Operation, checked, is_body, operations_in, sent_files
@@ -37,16 +39,16 @@ Run = Callable[..., Any]
 One that takes long is begun, and returns the id of its ``work``.
 """
 _AREAS = {
-    "data": data,
-    "features": features,
-    "lake": lake,
-    "models": models,
-    "people": people,
-    "resources": resources,
-    "platform": running,
-    "files": transfer,
-    "llm": gateway,
-    "overview": overview,
+    "data": [data],
+    "features": [features],
+    "lake": [lake],
+    "models": [models],
+    "people": [people],
+    "resources": [resources],
+    "platform": [diagnostics, running, trainings],
+    "files": [transfer],
+    "llm": [gateway],
+    "overview": [overview],
 }
 _PLANNING = ("dry_run", "planned_at")
 """Fields that the two calls of a change set by themselves."""
@@ -162,6 +164,7 @@ class Tool:
 
 TOOLS = {
     f"{area}_{each.name}": Tool(f"{area}_{each.name}", each)
-    for area, module in _AREAS.items()
+    for area, modules in _AREAS.items()
+    for module in modules
     for each in operations_in(module)
 }

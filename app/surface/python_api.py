@@ -203,7 +203,7 @@ class Store(Installation):
         self, model: str, request: Mapping[str, Any], project: str | Path | None
     ) -> RunRequest:
         from tondo.app.operations.declaring import checked
-        from tondo.app.operations.running import Training, request_of
+        from tondo.app.operations.trainings import Training, request_of
 
         body = checked(Training, {**request, "family": model})
         place = None if project is None else Path(project)

@@ -39,6 +39,7 @@ from tondo.app.operations.overview import needed
 from tondo.app.operations.permissions import Data, seen
 from tondo.app.operations.resources import own_events
 from tondo.app.operations.subjects import families_in, family_home, homes_in
+from tondo.app.operations.trainings import list_runs
 from tondo.app.platform.compose import Platform
 from tondo.app.streaming.overview import dead_letters
 from tondo.features.sources import Source
@@ -199,7 +200,7 @@ def runs(
 ) -> HTMLResponse:
     """Training runs."""
     end = offset + _PAGE
-    rows = operations.list_runs(platform, who, limit=end + 1)
+    rows = list_runs(platform, who, limit=end + 1)
     return page("runs", who, rows=rows[offset:end], next=end if len(rows) > end else 0)
 
 

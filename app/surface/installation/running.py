@@ -21,7 +21,7 @@ class Running(Calls):
 
     def status(self) -> Listing:
         """What should run, what runs, and why they differ."""
-        return Listing(self._do(operations.running.status))
+        return Listing(self._do(operations.diagnostics.status))
 
     def home(self) -> Result:
         """What needs attention, service levels, traffic and stream lag."""
@@ -29,7 +29,7 @@ class Running(Calls):
 
     def doctor(self) -> Listing:
         """Checks the installation and suggests fixes."""
-        return Listing(self._do(operations.running.doctor))
+        return Listing(self._do(operations.diagnostics.doctor))
 
     def slo(self, project: str = "") -> Listing:
         """What each deployment promises, what was measured, and the error budget left."""
@@ -50,7 +50,7 @@ class Running(Calls):
 
     def logs(self, request_id: str = "", since: str = "1d") -> Listing:
         """What all processes have logged, the oldest first, or all that is known of a request."""
-        return Listing(self._do(operations.running.read_logs, request=request_id, since=since))
+        return Listing(self._do(operations.diagnostics.read_logs, request=request_id, since=since))
 
     def rollout(self, deployment: str, order: str = "", *, reason: str = "") -> Result:
         """Shows how a new version takes over, or pauses, resumes, promotes or aborts it.
@@ -144,4 +144,4 @@ class Running(Calls):
 
     def next(self) -> Result:
         """The next ``command`` on the way from data to a prediction; empty if there is none."""
-        return Result(self._do(operations.running.next_step))
+        return Result(self._do(operations.diagnostics.next_step))

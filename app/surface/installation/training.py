@@ -118,22 +118,22 @@ class Training(Calls):
         """Trains for past times of a schedule, one after the other; ``span`` is FROM/UNTIL."""
         request, title = {"span": span, "dryRun": dry_run}, f"backfill {schedule}"
         return Result(
-            self._work(operations.running.backfill, title, schedule=schedule, request=request)
+            self._work(operations.trainings.backfill, title, schedule=schedule, request=request)
         )
 
     def runs(self, family: str = "", limit: int = 100) -> Listing:
         """Training runs, the newest first."""
-        return Listing(self._do(operations.running.list_runs, family=family, limit=limit))
+        return Listing(self._do(operations.trainings.list_runs, family=family, limit=limit))
 
     def run(self, name: str) -> Result:
         """Everything about a run, which the end of its name or its version may stand for."""
-        return Result(self._do(operations.running.show_run, run=name))
+        return Result(self._do(operations.trainings.show_run, run=name))
 
     def follow_run(self, name: str, advance: Advance = no_progress) -> Result:
         """Reports the progress of a run until it ends; returns the run."""
         from tondo.app.control.runs import OPEN
 
-        while (run := self._look(operations.running.show_run, run=name))["phase"] in OPEN:
+        while (run := self._look(operations.trainings.show_run, run=name))["phase"] in OPEN:
             if run["progress"]:
                 advance(*run["progress"])
             sleep(_POLL_S)
@@ -141,4 +141,4 @@ class Training(Calls):
 
     def cancel_run(self, name: str) -> Result:
         """Cancels a run, so that it registers no version."""
-        return Result(self._do(operations.running.cancel, run=name))
+        return Result(self._do(operations.trainings.cancel, run=name))
