@@ -16,7 +16,8 @@ from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.errors import usage
 from tondo.app.experiments.deciding import adapt, decide
 from tondo.app.experiments.report import report
-from tondo.app.lifecycle.alerting import list_alerts, send_test, silence_alerts
+from tondo.app.lifecycle.alert_delivery import send_test
+from tondo.app.lifecycle.alerting import list_alerts, silence_alerts
 from tondo.app.lifecycle.next_step import example_of, predict_command
 from tondo.app.lifecycle.rollouts import check_outcomes, order, rollout_of
 from tondo.app.lifecycle.service_levels import service_levels

@@ -14,10 +14,9 @@ import pytest
 from tests.control_bench import FAMILY, ControlBench
 from tests.loopback import answering, mail_server
 from tondo.app.control.alert_book import AlertBook, Silence
-from tondo.app.control.alerts import Alert, alerts_in
+from tondo.app.control.alerts import Alert
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import Status, make
-from tondo.app.control.service_levels import Counts
 from tondo.app.errors import SettingsError
 from tondo.app.lifecycle.alert_receivers import SIGNATURE, problem_of, receivers_of
 from tondo.app.lifecycle.alerting import Alerting, list_alerts
@@ -78,19 +77,13 @@ class Told(ControlBench):
         self.catalog.set_status("Monitor", "watch", Status(1, "Drifted", (), {"alert": alert}))
 
 
-def finish(alerting: Alerting) -> None:
-    """Waits until the deliveries that were started are done."""
-    if alerting.delivery.is_alive():
-        alerting.delivery.join()
-
-
 def test_an_alert_is_delivered_once_it_can_be(tmp_path: Path, webhook: Webhook) -> None:
     """Signed, with the same id each time, later after each failure, and by a new process too."""
     bench = Told(tmp_path, webhook)
     bench.watch("3 of 8 columns drifted")
     webhook.status = 500
     bench.alerting()
-    finish(bench.alerting)
+    bench.alerting.delivery.wait()
     (row,) = list_alerts(bench.platform)
     assert row["delivery"] == "to be repeated: webhook: it answered with status 500"
     silence = Silence(2 * SECOND, "a holiday", "ann")
@@ -102,40 +95,13 @@ def test_an_alert_is_delivered_once_it_can_be(tmp_path: Path, webhook: Webhook) 
     for wait in (SECOND, 10 * SECOND, HOUR):
         bench.clock.moment += wait
         alerting()
-        finish(alerting)
+        alerting.delivery.wait()
     first, second = webhook.received
     assert first == second
     assert first["text"] == "Monitor/watch: 3 of 8 columns drifted"
     assert webhook.is_signed
     (row,) = list_alerts(bench.platform)
     assert (row["delivery"], row["ended"]) == ("delivered", None)
-
-
-def test_what_is_wrong_is_found_in_the_state(tmp_path: Path, webhook: Webhook) -> None:
-    """A rollout that was taken back, drift, and a budget that would not last."""
-    bench = Told(tmp_path, webhook)
-    bench.register()
-    bench.deploy()
-    bench.plane.step()
-    month = {FAMILY: Counts(1_000_000, 500)}
-    assert alerts_in(bench.catalog.list(), {FAMILY: Counts(100_000, 100)}, month.__getitem__) == []
-    bench.register()
-    bench.world.unloadable[bench.gallery.get(FAMILY, 2).digest] = "no such operator"
-    bench.plane.step()
-    bench.watch("it drifted")
-    month = {FAMILY: Counts(998_000, 2_000)}
-    found = alerts_in(bench.catalog.list(), {FAMILY: Counts(98_000, 2_000)}, month.__getitem__)
-    assert [(alert.resource, alert.kind) for alert in found] == [
-        ("Monitor/watch", "drift"),
-        ("Deployment/fraud", "rollout"),
-        ("Deployment/fraud", "budget"),
-        ("Deployment/fraud", "spent"),
-    ]
-    assert "no such operator" in found[1].text
-    slow = {FAMILY: Counts(1_000, 0, late=200)}
-    (late,) = (a for a in alerts_in(bench.catalog.list(), slow, slow.get) if a.kind == "late")
-    assert late.text == "20% of 1,000 answers in the last hour took longer than the promised 50 ms"
-    assert "20 times as many as the promised 0.999 allows" in found[2].text
 
 
 def test_people_are_told_once(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from tondo.app.control.catalog import Put
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.outages import Stopped
 from tondo.app.control.resources import Status, make
-from tondo.app.lifecycle import alerting
+from tondo.app.lifecycle import alert_delivery, alerting
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.features.durations import DAY, MINUTE
@@ -86,8 +86,7 @@ class Day(ControlBench):
             self.catalog.set_status("Monitor", "watch", Status(1, "Drifted", (), {"alert": alert}))
             self.alerting.note_outages(lambda now=minute: self.stopped(now))
             self.alerting()
-            if self.alerting.delivery.is_alive():
-                self.alerting.delivery.join()
+            self.alerting.delivery.wait()
 
     def hear(self, _: Any, alert: dict[str, Any]) -> str:
         """Takes an alert as a receiver does."""
@@ -103,7 +102,7 @@ def test_each_fault_of_a_day_is_told_and_resolved(
 ) -> None:
     """Nothing else is, although some requests always fail and some are late."""
     day = Day(tmp_path, seed)
-    monkeypatch.setattr(alerting, "problem_of", day.hear)
+    monkeypatch.setattr(alert_delivery, "problem_of", day.hear)
     day.pass_by()
     for kind, (first, length) in FAULTS.items():
         begun, *others, ended = [(at, over) for at, each, over in day.heard if each == kind]
