@@ -28,6 +28,10 @@ class Cancelled(AppError):
     """Someone cancelled the run."""
 
 
+class Hidden(NotFound):
+    """Not found for this caller, who is not told whether it exists in another project."""
+
+
 class SettingsError(AppError):
     """A setting is unknown or has an invalid value."""
 
@@ -50,6 +54,7 @@ __all__ = [
     "Conflict",
     "DamagedData",
     "DefinitionError",
+    "Hidden",
     "NotFound",
     "SettingsError",
     "TondoError",

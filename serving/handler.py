@@ -21,6 +21,7 @@ from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
 from tondo.serving.predictor import Metrics, Predictor
+from tondo.serving.refusals import Refusal, RefusalBuffer, is_denial
 from tondo.serving.web.access import (
     KeyCheck,
     OpenAccess,
@@ -28,7 +29,7 @@ from tondo.serving.web.access import (
     refuse_strangers,
     subject_of,
 )
-from tondo.serving.web.problem import status_of
+from tondo.serving.web.problem import message_of, status_of
 from tondo.serving.web.request_body import GONE, IncomingBody
 
 _PROCESS = token_hex(10)
@@ -38,13 +39,17 @@ _log = logging.getLogger("tondo.serving")
 
 
 class RequestHandler:
-    """Checks, admits and answers the requests of a replica, and counts how they end."""
+    """Checks, admits and answers the requests of a replica, and counts how they end.
+
+    ``refusals`` takes refused requests for the audit log, if it is set.
+    """
 
     def __init__(self, predictor: Predictor, keys: KeyCheck, metrics: Metrics) -> None:
         self.predictor = predictor
         self.keys = keys
         self.metrics = metrics
         self.admission = Admission(predictor, predictor.clock)
+        self.refusals: RefusalBuffer | None = None
 
     def handle_at_once(self, call: Call) -> Any:
         """Answers a short request that is complete. Raises NotLoaded if it has to wait."""
@@ -85,7 +90,12 @@ class RequestHandler:
 
     def failed(self, call: Call, error: Exception, is_our_fault: bool = True) -> int:
         """Counts a failed request, and logs an unexpected error. Returns the status."""
-        status, _ = status_of(error)
+        status, title = status_of(error)
+        if self.refusals is not None and is_denial(error):
+            actor = self.keys.actor(call.headers.get(b"authorization", b""))
+            protocol = "gRPC" if call.operation.name.startswith("grpc_") else "HTTP"
+            what, (reason, _) = f"{protocol}: {title}", message_of(error)
+            self.refusals.add(Refusal(actor, "serving", call.path, what, reason))
         if isinstance(error, NotFound) and not self.keys.covers(
             call.headers.get(b"authorization", b""), ""
         ):

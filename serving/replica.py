@@ -142,15 +142,22 @@ class Replica:
         return {model: (failed, degraded[model], took) for model, (failed, took) in traffic.items()}
 
     def flush(self) -> LogCounts:
-        """Writes all log records so far to the sink, and exports the metrics."""
+        """Writes all log records and refusals so far, and exports the metrics."""
         self.metrics.flush()
-        return self.log.flush()
+        counts = self.log.flush()
+        self._flush_refusals()
+        return counts
 
     def close(self) -> None:
         """Ends the background threads and writes the remaining records."""
         self.slots.close()
         self._stop_metrics.set()
         self.log.close()
+        self._flush_refusals()
+
+    def _flush_refusals(self) -> None:
+        if self.app.handler.refusals is not None:
+            self.app.handler.refusals.flush()
 
 
 def _parsed(body: Body) -> object:

@@ -19,6 +19,7 @@ from tondo.app.operations import people
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, visible
 from tondo.app.operations.subjects import homes_in
+from tondo.app.platform.changes import ACCESS, REFUSED
 from tondo.app.platform.compose import Platform
 
 routes = Routes("Administration", people)
@@ -73,7 +74,14 @@ async def changes(
 def _changes(platform: Platform, who: Identity, since: str, limit: int) -> Data:
     """The changes that the caller may see; those of what is gone are for viewers of everything."""
     found = changes_since(platform, since, limit)
+    if not who.may(Role.OPERATOR, EVERYWHERE):
+        found["changes"] = [row for row in found["changes"] if not _is_refusal(row)]
     if not found["changes"] or who.may(Role.VIEWER, EVERYWHERE):
         return found
     home = homes_in(platform)
     return {**found, "changes": visible(found["changes"], who, lambda row: home(row["subject"]))}
+
+
+def _is_refusal(row: Data) -> bool:
+    """Whether a row is about a request that was turned away, which may name any project."""
+    return bool(row["outcome"] == REFUSED or row["subject"].startswith(f"{ACCESS}/"))

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from importlib.metadata import version
 
@@ -71,6 +71,12 @@ class OpenPlatform(Platform):
             yield catalog
 
 
+@asynccontextmanager
+async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
+    yield
+    app.state.refusals.write()
+
+
 def build_app(platform: Platform) -> FastAPI:
     """The application for one installation."""
     platform = OpenPlatform(platform.settings, platform.clock)
@@ -81,6 +87,7 @@ def build_app(platform: Platform) -> FastAPI:
         openapi_url=None,  # a route with a key has it
         docs_url=None,
         redoc_url=None,
+        lifespan=_lifespan,
     )
     app.state.platform = platform
     for group in GROUPS:

@@ -13,13 +13,15 @@ from starlette.exceptions import HTTPException
 from starlette.requests import HTTPConnection, Request
 from starlette.responses import Response
 
-from tondo.app.access.roles import PROJECT_HEADER, Identity, caller
+from tondo.app.access.roles import EVERYWHERE, PROJECT_HEADER, Identity, Role, caller
 from tondo.app.api.callers import Callers
 from tondo.app.api.console.sessions import (
     COOKIE,
     Sessions,
     refuse_other_sites,
 )
+from tondo.app.api.refusals import Refusals
+from tondo.serving.refusals import UNKNOWN, Refusal
 from tondo.serving.web.access import refuse_other_names
 
 LARGEST_BODY = 32 * 1024 * 1024
@@ -65,6 +67,8 @@ class Entrance:
             await self._app(scope, receive, send)
             return
         request = HTTPConnection(scope)
+        if scope["type"] == "websocket" or scope["path"] in self._is_open:
+            send = partial(_send_and_record, request, send)
         try:
             if scope["path"] not in self._is_open:
                 who = await self._identify(self._authorization(request))
@@ -99,6 +103,22 @@ class Entrance:
             return known
         ask = partial(self._callers.by_sign_on, authorization)
         return await to_thread.run_sync(ask, limiter=self._asking)
+
+
+async def _send_and_record(request: HTTPConnection, send: Send, message: Message) -> None:
+    """Records the refusals that raise no error: of a WebSocket, and of a console sign-in."""
+    refusals: Refusals = request.app.state.refusals
+    path, who = request.scope["path"], caller.get()
+    if message["type"] == "websocket.close" and message.get("code") == REFUSED:
+        if who is None:
+            actor = refusals.stranger(request.headers.get("authorization", ""))
+            refusals.add(Refusal(actor, "API", path, "WebSocket: Unauthorized"))
+        elif not who.may(Role.VIEWER, EVERYWHERE):
+            refusals.add(Refusal(who.name, "API", path, "WebSocket: Not Found"))
+    elif message["type"] == "http.response.start" and message["status"] == 401:
+        what = f"{request.scope['method']}: Unauthorized"
+        refusals.add(Refusal(UNKNOWN, "console", path, what, "the sign-in failed"))
+    await send(message)
 
 
 class _Body:

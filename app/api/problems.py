@@ -14,11 +14,16 @@ from starlette.exceptions import HTTPException
 
 from tondo.app.access.roles import EVERYWHERE, Role, caller
 from tondo.app.api.console.rendering import HOME, page
+from tondo.app.api.console.sessions import COOKIE
 from tondo.app.api.entrance import LARGEST_BODY
-from tondo.app.api.refusals import REFUSED, Refusals
+from tondo.app.api.refusals import Refusals
 from tondo.app.errors import AppError, BadInput, NotFound, TondoError, Unavailable
 from tondo.app.operations.permissions import without_names
+from tondo.app.operations.subjects import SUBJECTS
+from tondo.app.platform.change_record import is_recorded
+from tondo.app.platform.changes import REFUSED, outcome_of, reason_for
 from tondo.serving.errors import TooLarge, Unauthorized, WrongMethod
+from tondo.serving.refusals import Refusal
 from tondo.serving.web.problem import PROBLEM_JSON, headers_of, message_of, problem_of, status_of
 
 PREFIX = "/api"
@@ -29,7 +34,7 @@ def refused(request: Request, error: Exception) -> Response:
     """The answer to a failed request: problem details."""
     request_id = request.headers.get("x-request-id", "")[:128] or uuid4().hex
     shown = _told(request, error)
-    _put_on_record(request, shown)
+    _record(request, error, shown)
     if not isinstance(shown, TondoError):
         _log.error("request failed", exc_info=error, extra={"request_id": request_id})
     if request.url.path.startswith(HOME):
@@ -40,15 +45,37 @@ def refused(request: Request, error: Exception) -> Response:
     return Response(body, status, headers, media_type=PROBLEM_JSON.decode())
 
 
-def _put_on_record(request: Request, error: Exception) -> None:
-    """Records a request without a right; a browser that has no session yet is only asked for it."""
-    status, title = status_of(error)
-    is_page = request.method == "GET" and request.url.path.startswith(HOME)
-    if status in REFUSED and not is_page:
-        refusals: Refusals = request.app.state.refusals
-        identity = caller.get()
-        who = identity.name if identity is not None else "unknown"
-        refusals.add(who, request.url.path, f"{request.method}: {title}")
+def _record(request: Request, error: Exception, shown: Exception) -> None:
+    """Records a refusal, or the failure of a change, unless the audit log has it already."""
+    is_denied = outcome_of(error) == REFUSED or _may_hide(request, error)
+    if is_recorded(error) or not (is_denied or _is_change(request)):
+        return
+    refusals: Refusals = request.app.state.refusals
+    path, identity = request.scope["path"], caller.get()
+    interface = "console" if path.startswith(HOME) else "API"
+    if identity is not None:
+        actor = identity.name
+    else:
+        session = request.app.state.sessions.authorization(request.cookies.get(COOKIE, ""))
+        authorization = request.headers.get("authorization") or session
+        is_page = interface == "console" and request.method == "GET"
+        if is_page and not authorization and isinstance(error, Unauthorized):
+            return  # the browser is only asked to sign in
+        actor = refusals.stranger(authorization)
+    what = f"{request.method}: {status_of(shown)[1]}"
+    refusals.add(Refusal(actor, interface, path, what, reason_for(shown), is_denied))
+
+
+def _may_hide(request: Request, error: Exception) -> bool:
+    """Whether a 404 is from a route that hides the things of other projects by itself."""
+    is_checked = SUBJECTS.keys() & request.path_params.keys()
+    return isinstance(error, NotFound) and not is_checked and not _sees_all()
+
+
+def _is_change(request: Request) -> bool:
+    endpoint = request.scope.get("endpoint")
+    is_read = request.method in ("GET", "HEAD")
+    return endpoint is not None and not is_read and getattr(endpoint, "changes", True)
 
 
 def _page_of(error: Exception, request: Request, request_id: str) -> Response:

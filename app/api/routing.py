@@ -98,6 +98,7 @@ def _handler(operation: Operation) -> Callable[..., Any]:
     handler.__name__, handler.__doc__ = operation.name, operation.function.__doc__
     signature = Signature(parts, return_annotation=returned)
     handler.__signature__ = signature  # type: ignore[attr-defined]
+    handler.changes = operation.changes  # type: ignore[attr-defined]
     return handler
 
 

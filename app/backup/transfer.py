@@ -10,7 +10,7 @@ from pathlib import Path
 from tondo.app.backup.copying import stamp
 from tondo.app.control.catalog import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.platform.change_record import PLATFORM, put_on_record
+from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.compose import Platform, copy_tables
 
 Report = Callable[[str, int, int], None]
@@ -49,7 +49,13 @@ def _copy(source: Platform, target: Platform, report: Report) -> None:
         raise NotFound(f"there are no resources in {former}", "Check the settings.")
     if new.exists():
         raise Conflict(f"there are resources in {new} already", "Use an empty database.")
-    put_on_record(source, PLATFORM, "state", "transfer", f"to {new}")
+    with on_record(source, PLATFORM, "state", "transfer", f"to {new}"):
+        _copy_data(source, target, report)
+        # This comes last: without resources, the target still looks empty.
+        copy_catalog(former, new, source.clock)
+
+
+def _copy_data(source: Platform, target: Platform, report: Report) -> None:
     artifacts, digests = target.artifacts(), source.artifacts().digests()
     for number, digest in enumerate(digests):
         report("models", number, len(digests))
@@ -62,8 +68,6 @@ def _copy(source: Platform, target: Platform, report: Report) -> None:
             target.snapshots(*named).take_over(source.snapshots(*named))
     report("registry", 0, 0)
     source.copy_gallery(target)
-    # This comes last: without resources, the target still looks empty.
-    copy_catalog(former, new, source.clock)
 
 
 def _put_aside(platform: Platform) -> Path:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from heapq import merge
 from itertools import islice, takewhile
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 from typing import Any, cast
 
 from tondo.app.control.catalog import PHASE, Catalog, Event
@@ -16,27 +17,32 @@ from tondo.app.control.event_chain import SEAL
 from tondo.app.control.kinds import kind_of
 from tondo.app.control.service import KEY
 from tondo.app.errors import BadInput, Conflict, DamagedData
+from tondo.app.lifecycle.audit_rows import joined, later_outcomes, of_change, of_entry, of_event
 from tondo.app.lifecycle.record_marks import MARK, lost_records
-from tondo.app.platform.change_record import PLATFORM, Change, recorded_changes
+from tondo.app.platform.change_record import PLATFORM, lines_after, recorded_changes, settle
+from tondo.app.platform.changes import ACCESS
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_length, read_moment, written
-from tondo.genai_gateway.records.chain import verify_audit
+from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry
 
 Data = dict[str, Any]
 START, NOW = "start", "now"
 """The tokens of the first change ever recorded, and of the next one."""
-_TOKEN = re.compile(r"(\d{1,18})\.(\d{1,18})-(\d{1,18})\.(\d{1,18})", re.ASCII)
-_NOTED = ("Access", KEY, "LlmKey", PLATFORM, "Prompt", "Table")
+_SEEN = r"(\d{1,18})\.(\d{1,18})"
+_TOKEN = re.compile(f"{_SEEN}-{_SEEN}(?:-{_SEEN})?", re.ASCII)
+"""Tokens of earlier releases have only two parts."""
+_NOTED = (ACCESS, "Job", KEY, "LlmKey", PLATFORM, "Prompt", "Table", "Work")
 """The kinds of what is in the record of changes, but not in the catalog."""
 _POLL_SECONDS = 0.5
 _FURTHEST = 20_000
 """So many entries of each log are searched for the latest changes."""
+_HASH_DIGITS = 12
 Read = Callable[..., Sequence[Event | AuditEntry]]
 
 
 def changes(platform: Platform, of: str = "", actor: str = "", since: str = "") -> list[Data]:
-    """What people changed in the catalog and the model registry, oldest first.
+    """What people changed or tried to change, each with its ``outcome``, oldest first.
 
     ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``;
     ``since`` a time, or a length of time until now. Raises BadInput for others.
@@ -45,11 +51,11 @@ def changes(platform: Platform, of: str = "", actor: str = "", since: str = "") 
     parts = tuple(f"{subject}{mark}" for mark in "/:@")  # of a kind, or of a model family
     with platform.catalog() as catalog, platform.gallery() as gallery:
         entries = cast(Audit, gallery).entries()
-        events = [event for event in catalog.events(since=first) if _is_decided(event)]
-        noted = map(_of_change, recorded_changes(platform))
-        rows = sorted(
-            [*map(_of_event, events), *map(_of_entry, entries), *noted], key=itemgetter(0)
-        )
+        events = catalog.events(since=first)
+        outcomes = later_outcomes(events, catalog.list("Rule"))
+    decided = [of_event(e, outcomes.get(e.position, "")) for e in events if _is_decided(e)]
+    attempts = map(of_change, joined(recorded_changes(platform)))
+    rows = sorted([*decided, *map(of_entry, entries), *attempts], key=itemgetter(0))
     return [
         {"at": written(at), **row}
         for at, row in rows
@@ -85,37 +91,6 @@ def _is_decided(event: Event) -> bool:
     """Whether somebody made the change; a run only goes on after it was created."""
     goes_on = event.kind == "Run" and event.action == "update"
     return event.action not in (PHASE, SEAL, MARK) and not goes_on
-
-
-def _of_event(event: Event) -> tuple[int, Data]:
-    """A change in the catalog as people read it, and its time in UTC µs."""
-    what = event.data.get("order", f"generation {event.generation}")
-    if event.action == PHASE:
-        what = f"{event.data['from'] or 'none'} -> {event.data['to']}"
-    subject, reason = f"{event.kind}/{event.name}", event.data.get("reason", "")
-    return event.at, _row(event.actor, event.action, subject, what, reason)
-
-
-def _of_entry(entry: AuditEntry) -> tuple[int, Data]:
-    """A change in the model registry as people read it, and its time in UTC µs."""
-    data, subject = entry.data, entry.subject
-    what = f"run {data['run']}" if data.get("run") else ""
-    if "alias" in data:
-        subject = f"{subject}@{data['alias']}"
-        what = f"version {data['from'] or 'none'} -> {data['to'] or 'none'}"
-    elif "labels" in data:
-        what = ", ".join(f"{name}={value}" for name, value in data["labels"].items())
-    return entry.at, _row(entry.actor, entry.action, subject, what, data.get("reason", ""))
-
-
-def _of_change(change: Change) -> tuple[int, Data]:
-    """A change that is in neither of them as people read it, and its time in UTC µs."""
-    subject = f"{change.kind}/{change.name}"
-    return change.at, _row(change.actor, change.action, subject, change.what, "")
-
-
-def _row(actor: str, action: str, subject: str, what: str, reason: str) -> Data:
-    return {"actor": actor, "action": action, "subject": subject, "what": what, "reason": reason}
 
 
 def verify(platform: Platform) -> list[Data]:
@@ -161,7 +136,10 @@ def _check_others(platform: Platform) -> tuple[int, str | None]:
 
 @dataclass(frozen=True, slots=True)
 class _Seen:
-    """The last entry of a log that was given: its position, and its time to recognise the log."""
+    """The last entry of a log that was given: its position, and its time or hash.
+
+    The time or hash tells whether a token belongs to this log.
+    """
 
     position: int = 0
     at: int = 0
@@ -171,7 +149,7 @@ class _Seen:
 
 
 def changes_since(platform: Platform, token: str = START, limit: int = 1_000) -> Data:
-    """The ``changes`` of resources and model versions after a token, and the ``next`` token.
+    """The ``changes`` and attempts that have ended after a token, and the ``next`` token.
 
     The oldest come first, at most ``limit``. Each has a ``token``, after which the others follow.
     Besides the tokens of earlier changes, there are START and NOW. Raises BadInput for other
@@ -181,24 +159,31 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         raise BadInput(f"limit is {limit}, but must be at least 1")
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit = cast(Audit, gallery)
-        resources, models = _seen(catalog, audit, token)
+        seen = _seen(platform, catalog, audit, token)
+        resources, models, others = seen
+        settle(platform)
+        lines = list(islice(lines_after(platform, others.position), limit))
         entries = audit.entries(after=models.position, limit=limit)
         last = entries[-1].position if entries else models.position
         events = catalog.events(after=resources.position, limit=limit)
         # What was recorded while this read comes next time, in its place among the others.
         unread = audit.entries(after=last, limit=1)
     known = takewhile(lambda event: not unread or event.at < unread[0].at, events)
-    merged: Iterator[Event | AuditEntry] = merge(known, entries, key=attrgetter("at"))
+    logs = (
+        ((0, _Seen(e.position, e.at), *of_event(e)) for e in known),
+        ((1, _Seen(e.position, e.at), *of_entry(e)) for e in entries),
+        ((2, _line_seen(end, hashed), *of_change(change)) for end, hashed, change in lines),
+    )
     changes = []
-    for change in islice(merged, limit):
-        seen = _Seen(change.position, change.at)
-        if isinstance(change, Event):
-            resources, (at, row) = seen, _of_event(change)
-        else:
-            models, (at, row) = seen, _of_entry(change)
-        if change.action not in (SEAL, MARK):
-            changes.append({"token": f"{resources}-{models}", "at": written(at), **row})
-    return {"changes": changes, "next": f"{resources}-{models}"}
+    for log, position, at, row in islice(merge(*logs, key=itemgetter(2)), limit):
+        seen[log] = position
+        if row["action"] not in (SEAL, MARK):
+            changes.append({"token": _token(seen), "at": written(at), **row})
+    return {"changes": changes, "next": _token(seen)}
+
+
+def _token(seen: Sequence[_Seen]) -> str:
+    return "-".join(map(str, seen))
 
 
 def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> list[Data]:
@@ -211,8 +196,12 @@ def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> 
         while True:
             events = catalog.events(after=max(0, catalog.position() - look))
             entries = audit.entries(after=max(0, audit.position() - look))
-            decided = ((*_of_event(e), e.data.get("project", "")) for e in events if _is_decided(e))
-            changes = [*decided, *((*_of_entry(entry), "") for entry in entries)]
+            outcomes = later_outcomes(events, catalog.list("Rule"))
+            changes = [
+                (*of_event(event, outcomes.get(event.position, "")), event.data.get("project", ""))
+                for event in filter(_is_decided, events)
+            ]
+            changes += [(*of_entry(entry), "") for entry in entries]
             changes.sort(key=itemgetter(0), reverse=True)
             rows = ({"at": written(at), **row, "project": project} for at, row, project in changes)
             shown = list(islice(filter(is_shown, rows), limit))
@@ -231,13 +220,13 @@ def follow(platform: Platform, token: str = NOW) -> Iterator[Data]:
         token = news["next"]
 
 
-def _seen(catalog: Catalog, audit: Audit, token: str) -> tuple[_Seen, _Seen]:
-    """What a token says was seen of the catalog and of the model registry."""
+def _seen(platform: Platform, catalog: Catalog, audit: Audit, token: str) -> list[_Seen]:
+    """What a token says was seen of the catalog, the model registry and the other changes."""
     if token == START:
-        return _Seen(), _Seen()
+        return [_Seen(), _Seen(), _Seen()]
     if token == NOW:
         latest = _at(catalog.events, catalog.position()), _at(audit.entries, audit.position())
-        return latest[0] or _Seen(), latest[1] or _Seen()
+        return [latest[0] or _Seen(), latest[1] or _Seen(), _line_before(platform)]
     parts = _TOKEN.fullmatch(token)
     if parts is None:
         raise BadInput(
@@ -246,12 +235,29 @@ def _seen(catalog: Catalog, audit: Audit, token: str) -> tuple[_Seen, _Seen]:
         )
     resources, models = _Seen(int(parts[1]), int(parts[2])), _Seen(int(parts[3]), int(parts[4]))
     read = _at(catalog.events, resources.position), _at(audit.entries, models.position)
-    if (resources, models) != read:
+    others = _Seen(int(parts[5]), int(parts[6])) if parts[5] else _line_before(platform)
+    if (resources, models) != read or others != _line_before(platform, others.position):
         raise Conflict(
             "the token belongs to another installation, or to records that are gone",
             f"Read the present state, and continue with the token {NOW}; {START} gives everything.",
         )
-    return resources, models
+    return [resources, models, others]
+
+
+def _line_before(platform: Platform, position: int | None = None) -> _Seen:
+    """The last line of the other changes, or the last that ends at or before a byte position."""
+    try:
+        file = platform.home.changes.open("rb")
+    except FileNotFoundError:
+        return _Seen()
+    with file:
+        size = os.fstat(file.fileno()).st_size
+        hashed, end = last_line(file.fileno(), size if position is None else min(position, size))
+    return _line_seen(end, hashed)
+
+
+def _line_seen(end: int, hashed: str) -> _Seen:
+    return _Seen(end, int(hashed[:_HASH_DIGITS], 16))
 
 
 def _at(read: Read, position: int) -> _Seen | None:

@@ -9,10 +9,12 @@ import weakref
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.plane import EVENTS
+from tondo.app.lifecycle.replica_refusals import send_refusals
 from tondo.app.platform.cluster import NAMESPACE
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.settings import Settings
@@ -38,6 +40,7 @@ from tondo.serving.monitoring.serve_panels import ServePanels
 from tondo.serving.prediction_logs.buffer import BufferedLog
 from tondo.serving.prediction_logs.spool import SpoolSink
 from tondo.serving.predictor import OnlineFeatures, Predictor
+from tondo.serving.refusals import RefusalBuffer
 from tondo.serving.replica import Replica
 from tondo.serving.web.access import FileKeys, OpenAccess
 from tondo.serving.web.shell import AnsweringApp, EventSink, PredictionApp
@@ -214,6 +217,7 @@ def make_replica(
     is_open = settings.http.auth == "off"
     keys = OpenAccess() if is_open else FileKeys(home.keys, platform.clock)
     app = PredictionApp(predictor, keys, metrics, events)
+    app.handler.refusals = RefusalBuffer(partial(send_refusals, platform))
     place = Place(frozenset(settings.serving.places[1:]), mine)
     door: AnsweringApp = traces.app(app) if traces else app
     if place.apart and isinstance(mine, int):

@@ -7,7 +7,10 @@ route of each, and ``Store`` and ``Remote`` call it here or through that route.
 from __future__ import annotations
 
 import inspect
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
@@ -17,15 +20,20 @@ from urllib.parse import quote
 
 from pydantic import BaseModel, Field, ValidationError
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
 from tondo.app.control.names import STORED
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
+from tondo.app.operations.audit_entries import outcome_in, subject_of, summary_of
 from tondo.app.operations.permissions import forbidden, of_caller, refuse_without, seen
 from tondo.app.operations.subjects import SLASH, SUBJECTS, called
-from tondo.app.platform.change_record import on_record
+from tondo.app.platform.change_record import on_record, record_failure
+from tondo.app.platform.changes import ACCESS, REFUSED, outcome_of
 from tondo.app.platform.compose import Platform
+from tondo.serving.web.problem import status_of
 
-_LONGEST_ENTRY = 500
+interface: ContextVar[str] = ContextVar("tondo_interface", default="")
+"""The protocol of the current call, for the audit log, unless it is HTTP or Python."""
+_API = "/api/v1"
 Advance = Callable[[str, int, int], None]
 """Takes the current step, how much of it is done, and the total. What has it may take minutes."""
 NewFile = NewType("NewFile", str)
@@ -75,7 +83,10 @@ class Operation:
     noted: str
 
     def __call__(self, *arguments: Any, **named: Any) -> Any:
-        return self.function(*arguments, **named)
+        if not self.changes:
+            return self.function(*arguments, **named)
+        bound = self.signature.bind(*arguments, **named).arguments
+        return self._recorded(bound["platform"], caller.get() or here(), bound)
 
     @property
     def name(self) -> str:
@@ -91,6 +102,11 @@ class Operation:
     def takes_long(self) -> bool:
         """Whether it may take minutes: the API starts it, and callers ask for its result."""
         return any(part.annotation == Advance for part in self.signature.parameters.values())
+
+    @property
+    def is_always_recorded(self) -> bool:
+        """Whether every call gets an entry in the audit log, and not only one that fails."""
+        return self.changes and (bool(self.noted) or self.takes_long)
 
     @property
     def makes_file(self) -> bool:
@@ -132,14 +148,15 @@ class Operation:
         for name, part in self.signature.parameters.items():
             if part.annotation in (Platform, Identity):
                 arguments[name] = about[part.annotation]
-        if not self.noted:
-            return self.function(**arguments)
-        with on_record(platform, self.noted, *self._entry(arguments)):
-            return self.function(**arguments)
+        return self._recorded(platform, who, arguments)
 
     def check(self, platform: Platform, who: Identity, **arguments: Any) -> None:
         """Raises Forbidden without the role, and NotFound for what the caller may not see."""
-        check_caller(platform, who, self.role, self.scope, self._in_path(arguments))
+        try:
+            check_caller(platform, who, self.role, self.scope, self._in_path(arguments))
+        except TondoError as error:
+            self._record_refusal(platform, arguments, error)
+            raise
 
     def request(self, **arguments: Any) -> tuple[str, str, Any, dict[str, Any]]:
         """The method, path, body and query with which the control API runs it."""
@@ -154,25 +171,75 @@ class Operation:
         bodies = [rest.pop(name) for name in [*rest] if is_body(self.parts[name].annotation)]
         return self.method, path, next(iter(bodies), None), rest
 
-    def _entry(self, arguments: Mapping[str, Any]) -> tuple[str, str, str]:
-        """What the audit says of a call: a name, the action, and the request in short."""
-        body = next((each for each in arguments.values() if isinstance(each, BaseModel)), None)
-        given = {} if body is None else body.model_dump(by_alias=True, exclude_unset=True)
-        named = [given.pop(field) for field in ("name", "table") if given.get(field)]
-        names = [*self._in_path(arguments).values(), *named, "all"]
-        parts = [f"{name}={_short(value)}" for name, value in given.items() if value]
-        return names[0], self.name.replace("_", " "), ", ".join(parts)[:_LONGEST_ENTRY]
+    @contextmanager
+    def errors_on_record(
+        self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
+    ) -> Iterator[None]:
+        """Records any error of a change, and the refusal of a read."""
+        try:
+            with self._hiding(who):
+                yield
+        except BaseException as error:
+            if self.changes:
+                record_failure(platform, error, *self._entry(platform, who, arguments))
+            else:
+                self._record_refusal(platform, arguments, error)
+            raise
+
+    def _recorded(self, platform: Platform, who: Identity, arguments: Mapping[str, Any]) -> Any:
+        if not self.is_always_recorded:
+            with self.errors_on_record(platform, who, arguments):
+                return self.function(**arguments)
+        entry = self._entry(platform, who, arguments)
+        with on_record(platform, *entry) as attempt, self._hiding(who):
+            result = self.function(**arguments)
+            attempt.outcome, attempt.reason = outcome_in(self.name, _body(arguments), result)
+        return result
+
+    def _hiding(self, who: Identity) -> AbstractContextManager[None]:
+        """If the path names nothing of a project, the function itself hides what others own."""
+        is_checked = any(f"{{{name}}}" in self.path for name in SUBJECTS)
+        return nullcontext() if is_checked else _hidden_from(who)
+
+    def _record_refusal(
+        self, platform: Platform, arguments: Mapping[str, Any], error: BaseException
+    ) -> None:
+        if isinstance(error, TondoError) and outcome_of(error) == REFUSED:
+            path = _API + self.path.format_map(defaultdict(str, self._in_path(arguments)))
+            method = " via ".join(filter(None, (self.method, interface.get())))
+            what = f"{method}: {status_of(error)[1]}"
+            record_failure(platform, error, ACCESS, path, "refuse", what)
+
+    def _entry(
+        self, platform: Platform, who: Identity, arguments: Mapping[str, Any]
+    ) -> tuple[str, str, str, str]:
+        """The kind, name, action and details of a call, for the audit log."""
+        body, path = _body(arguments), self._in_path(arguments)
+        kind, name = subject_of(of_caller(platform, who), self.path, path, body, self.noted)
+        via = f"via {interface.get()}" if interface.get() else ""
+        what = ", ".join(filter(None, (summary_of(body), via)))
+        return kind, name, self.name.replace("_", " "), what
 
     def _in_path(self, arguments: Mapping[str, Any]) -> dict[str, str]:
         return {name: str(each) for name, each in arguments.items() if f"{{{name}}}" in self.path}
 
 
-def _short(value: Any) -> str:
-    """A value of a request for the audit, which has no definitions, texts or folders."""
-    if isinstance(value, dict) or (isinstance(value, list) and isinstance(value[0], dict)):
-        return f"({len(value)})"
-    values = value if isinstance(value, list) else [value]
-    return " ".join(str(each).rpartition("/")[2] for each in values)
+def _body(arguments: Mapping[str, Any]) -> BaseModel | None:
+    return next((each for each in arguments.values() if isinstance(each, BaseModel)), None)
+
+
+@contextmanager
+def _hidden_from(who: Identity) -> Iterator[None]:
+    """Raises NotFound as Hidden, unless the caller sees all projects.
+
+    Whether the thing exists makes no difference, or the audit log would reveal it.
+    """
+    try:
+        yield
+    except NotFound as error:
+        if isinstance(error, Hidden) or who.may(Role.VIEWER, EVERYWHERE):
+            raise
+        raise Hidden(error.what, error.hint) from error
 
 
 def is_body(kind: Any) -> bool:
@@ -197,9 +264,12 @@ def check_caller(
 
     Raises Forbidden and NotFound.
     """
-    named = {**path, **called(of_caller(platform, who), path)}
+    with _hidden_from(who):
+        named = {**path, **called(of_caller(platform, who), path)}
     if SUBJECTS.keys() & named.keys():
-        for project in seen(who, platform, named):
+        with _hidden_from(who):
+            projects = seen(who, platform, named)
+        for project in projects:
             refuse_without(who, role, project)
     elif scope is Scope.EVERYWHERE:
         refuse_without(who, role, EVERYWHERE)

@@ -216,7 +216,7 @@ def promote(platform: Platform, family: str, alias: str, request: Move) -> Data:
     return models.move_alias(platform, reference, alias, why, _WHO, force=request.force)
 
 
-@operation("POST", "/models/prune", Role.OPERATOR)
+@operation("POST", "/models/prune", Role.OPERATOR, noted="Platform")
 def prune_models(platform: Platform, request: Pruning) -> Data:
     """Deletes the packages of old versions that nothing needs; their records stay."""
     planned = plan_pruning(platform, request.keep, read_duration(request.older_than))

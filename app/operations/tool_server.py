@@ -15,6 +15,7 @@ from mcp.server.stdio import stdio_server
 from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 
 from tondo.app.errors import NotFound, TondoError
+from tondo.app.operations.declaring import interface
 from tondo.app.operations.tools import TOOLS, Run
 from tondo.features.naming import did_you_mean
 
@@ -78,6 +79,7 @@ def _server(run: Run) -> Server[Any]:
 
 def _answered(run: Run, name: str, arguments: Mapping[str, Any]) -> tuple[str, bool]:
     """The answer of a tool as JSON, or its error as text, and whether it is one."""
+    interface.set("MCP")  # each call has its own context
     try:
         if name not in TOOLS:
             raise NotFound(f"there is no tool {name!r}", did_you_mean(name, TOOLS, "tools"))

@@ -8,8 +8,10 @@ import orjson
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.errors import TondoError
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
+from tondo.app.platform.change_record import mark_recorded, try_on_record
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.work import Desk
 from tondo.features.reading.files import data_files
@@ -52,13 +54,19 @@ def read_rows(
 def show_work(platform: Platform, who: Identity, work: str) -> Data:
     """Whether work has ended, and its result or progress. Its error, if any, is the answer."""
     desk = Desk(platform.home.work)
-    result = desk.result(who.name, work)
-    progress = desk.progress(who.name, work) if result is None else None
-    return {"ended": result is not None, "result": result, "progress": progress}
+    progress = desk.progress(who.name, work)
+    try:
+        result = desk.result(who.name, work)
+    except TondoError as error:
+        mark_recorded(error)  # it is the work's error, not this request's
+        raise
+    is_over = result is not None
+    return {"ended": is_over, "result": result, "progress": None if is_over else progress}
 
 
 @operation("DELETE", "/work/{work}", Role.VIEWER, Scope.CHOSEN, changes=False)
 def cancel_work(platform: Platform, who: Identity, work: str) -> Data:
     """Cancels work that is running."""
-    Desk(platform.home.work).cancel(who.name, work)
+    if Desk(platform.home.work).cancel(who.name, work):
+        try_on_record(platform, "Work", work, "cancel")
     return {"cancelled": work}

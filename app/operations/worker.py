@@ -22,6 +22,7 @@ from pydantic import BaseModel
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.control.names import STORED
 from tondo.app.operations.declaring import NewFile, Operation, checked, is_body, sent_files
+from tondo.app.platform.change_record import current_work
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result
 from tondo.app.platform.work import REQUEST, Desk, file_place
@@ -36,14 +37,16 @@ def begin(platform: Platform, who: Identity, operation: Operation, **arguments: 
     Files are named by the ids under which the caller has sent them.
     """
     desk = Desk(platform.home.work)
-    values = {name: _with_files(desk, who, value) for name, value in arguments.items()}
+    with operation.errors_on_record(platform, who, arguments):
+        values = {name: _with_files(desk, who, value) for name, value in arguments.items()}
     if not operation.takes_long:
         return operation.run(platform, who, **values)
     plain = {name: _plain(value) for name, value in values.items()}
     module = operation.function.__module__.rpartition(".")[2]
     named = {"module": module, "operation": operation.name}
     request = {**named, "arguments": plain, "who": asdict(who)}
-    return {"work": desk.begin(who.name, platform.home.root, request)}
+    with operation.errors_on_record(platform, who, arguments):
+        return {"work": desk.begin(who.name, platform.home.root, request)}
 
 
 def _with_files(desk: Desk, who: Identity, value: Any) -> Any:
@@ -86,6 +89,7 @@ def _answer(
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])
     caller.set(identity)
+    current_work.set(folder.name)
     type = next((a["type"] for a in arguments.values() if isinstance(a, dict) and "type" in a), "")
     for name, part in wanted.signature.parameters.items():
         if part.annotation is NewFile:

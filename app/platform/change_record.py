@@ -1,7 +1,11 @@
-"""The record of changes that leave no new resource or model version.
+"""The part of the audit log for attempts that leave no new resource or model version.
 
-It is a file to which any process of this installation adds, so that none has to wait for another.
-Each line has the hash of the one before, as in the audit of the GenAI Gateway.
+It is a file to which any process of this installation appends, one line for each attempt that has
+ended. Each line has the hash of the one before, as in the audit log of the GenAI Gateway.
+
+Until it ends, an attempt is a file in ``run/audit/attempts`` that its process keeps locked. The
+system releases the lock when the process dies, and the next user of the log then appends the
+attempt as interrupted.
 """
 
 from __future__ import annotations
@@ -9,86 +13,344 @@ from __future__ import annotations
 import fcntl
 import logging
 import os
-from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import asdict, dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from uuid import uuid4
 
 import orjson
 
 from tondo.app.errors import TondoError, Unavailable
+from tondo.app.platform.changes import (
+    ACCESS,
+    CANCELLED,
+    DONE,
+    FAILED,
+    FAILED_SUFFIX,
+    INTERRUPTED,
+    REFUSED,
+    RUNNING,
+    Change,
+    outcome_of,
+    reason_for,
+)
 from tondo.app.platform.client import whoami
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.refusal_limits import RefusalLimits, request_action
+from tondo.app.platform.work import Desk
 from tondo.genai_gateway.records.chain import chained_line, last_line
+from tondo.serving.refusals import Refusal
 
 PLATFORM = "Platform"
 """The kind of the installation as a whole."""
+current_work: ContextVar[str] = ContextVar("tondo_work", default="")
+"""The id of the background work that this process does, which a caller may cancel."""
+_KILLED = "its process was killed, or its machine went down"
+_RECORDED = "_is_in_audit_log"
 _log = logging.getLogger("tondo.record")
 
 
-@dataclass(frozen=True, slots=True)
-class Change:
-    """What somebody did to something, at a time in UTC µs."""
+@dataclass(slots=True)
+class Attempt:
+    """How the block of ``on_record`` ends unless it raises; the block may change it."""
 
-    at: int
-    actor: str
-    action: str
-    kind: str
-    name: str
-    what: str = ""
+    outcome: str = DONE
+    reason: str = ""
 
 
 def put_on_record(
     platform: Platform, kind: str, name: str, action: str, what: str = "", actor: str = ""
 ) -> None:
-    """Adds a change. Raises Unavailable if it cannot, such as for a full disk."""
-    change = Change(platform.clock.now(), actor or whoami(), action, kind, name, what)
-    path = platform.home.changes
-    try:
-        platform.home.make()
-        path.parent.mkdir(exist_ok=True)
-        descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-            before, end = last_line(descriptor)
-            _, line = chained_line(before, asdict(change))
-            os.ftruncate(descriptor, end)  # a crash may have left half a line
-            if os.pwrite(descriptor, line, end) < len(line):
-                os.ftruncate(descriptor, end)
-                raise OSError("no space is left")
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
-    except OSError as error:
-        why = error.strerror or error
-        what = f"{action} {name}: this cannot be recorded in {path}: {why}"
-        raise Unavailable(what, "Nothing was changed. Free some disk space.") from error
+    """Records a change that has been made. Raises Unavailable if it cannot, as on a full disk.
+
+    An ``action`` that ends with " failed" records a failure, with ``what`` as its reason.
+    """
+    change = Change(platform.clock.now(), actor or whoami(), action, kind, name, what, DONE)
+    if action.endswith(FAILED_SUFFIX):
+        change = change.as_failure()
+    with _or_unavailable(platform, f"{action} {name}"), _locked(platform) as log:
+        log.append([change.cleaned()])
 
 
 @contextmanager
 def on_record(
-    platform: Platform, kind: str, name: str, action: str, what: str = ""
-) -> Iterator[None]:
-    """Puts a change on record before it is made, so that none is without; and also if it fails."""
-    put_on_record(platform, kind, name, action, what)
-    try:
-        yield
-    except BaseException as error:
-        why = error.what if isinstance(error, TondoError) else type(error).__name__
-        put_on_record(platform, kind, name, f"{action} failed", why)
-        raise
+    platform: Platform,
+    kind: str,
+    name: str,
+    action: str,
+    what: str = "",
+    *,
+    required: bool = True,
+) -> Iterator[Attempt]:
+    """Records an attempt before the block runs, and its outcome afterwards.
+
+    Raises Unavailable instead of running the block if the attempt cannot be recorded. With
+    ``required=False`` that is only a warning, for what must always be possible, such as a backup.
+    """
+    change = Change(platform.clock.now(), whoami(), action, kind, name, what, RUNNING).cleaned()
+    attempt, path = Attempt(), _attempts(platform) / f"{uuid4().hex}.{current_work.get()}"
+    with ExitStack() as held:
+        descriptor = None
+        try:
+            with _or_unavailable(platform, f"{action} {name}"), _locked(platform) as log:
+                descriptor = log.begin(path, change, held)
+        except Unavailable as error:
+            if required:
+                raise
+            _log.warning("%s", error.what)
+        try:
+            yield attempt
+        except BaseException as error:
+            attempt.outcome, attempt.reason = outcome_of(error), reason_for(error)
+            mark_recorded(error)
+            raise
+        finally:
+            if descriptor is not None:
+                ended = replace(change, outcome=attempt.outcome, reason=attempt.reason)
+                _end(platform, path, descriptor, ended.cleaned())
 
 
 def try_on_record(platform: Platform, kind: str, name: str, action: str, what: str = "") -> None:
-    """The same for what must be possible in any case, such as a backup."""
+    """Like ``put_on_record``, but only warns if the change cannot be recorded."""
     try:
         put_on_record(platform, kind, name, action, what)
     except Unavailable as error:
         _log.warning("%s", error.what)
 
 
+@contextmanager
+def failure_on_record(
+    platform: Platform, kind: str, name: str, action: str, what: str = ""
+) -> Iterator[None]:
+    """Records the block only if it fails, for changes whose success leaves its own entry."""
+    try:
+        yield
+    except (TondoError, OSError) as error:
+        record_failure(platform, error, kind, name, action, what)
+        raise
+
+
+def record_failure(
+    platform: Platform, error: BaseException, kind: str, name: str, action: str, what: str = ""
+) -> None:
+    """Records that an attempt ended with an error, unless that was done already. Never raises."""
+    if is_recorded(error) or not platform.home.root.exists():
+        return
+    outcome, reason = outcome_of(error), reason_for(error)
+    change = Change(platform.clock.now(), whoami(), action, kind, name, what, outcome, reason)
+    try:
+        with _locked(platform) as log:
+            log.append_limited([(change.cleaned(), "")])
+        mark_recorded(error)
+    except OSError as problem:
+        _log.warning("%s %s is not in the audit log: %s", action, change.cleaned().name, problem)
+
+
+def record_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
+    """Records requests that were not carried out, each with its count. Raises Unavailable."""
+    now, changes = platform.clock.now(), []
+    for (actor, interface, path, what, reason, is_denied), count in refusals.items():
+        outcome = REFUSED if is_denied else FAILED
+        action = request_action(outcome)
+        change = Change(now, actor, action, ACCESS, path, what, outcome, reason, count)
+        changes.append((change.cleaned(), interface))
+    with _or_unavailable(platform, "refused requests"), _locked(platform) as log:
+        log.append_limited(changes)
+
+
+def mark_recorded(error: BaseException) -> None:
+    """Tells outer layers that the audit log has this error already."""
+    setattr(error, _RECORDED, True)
+
+
+def is_recorded(error: BaseException | None) -> bool:
+    """Whether the audit log has this error, or the one that it rewords."""
+    return error is not None and (hasattr(error, _RECORDED) or is_recorded(error.__cause__))
+
+
+def settle(platform: Platform, *, is_final: bool = False) -> list[Change]:
+    """Appends interrupted attempts and the repeats of past hours; returns what is still pending.
+
+    Pending are attempts that are running, and the repeats of this hour's refusals. With
+    ``is_final``, for a shutdown, these repeats are appended too.
+    """
+    return _snapshot(platform, is_final)[1]
+
+
 def recorded_changes(platform: Platform) -> Iterator[Change]:
-    """All changes, the oldest first."""
-    if platform.home.changes.exists():
-        with platform.home.changes.open("rb") as file:
-            for line in file:
-                yield Change(**orjson.loads(line)["record"])
+    """The lines of the log in the order in which they were written, then the pending entries."""
+    end, pending = _snapshot(platform)
+    for position, _, change in lines_after(platform, 0):
+        if end is not None and position > end:
+            break  # it is among the pending ones
+        yield change
+    yield from pending
+
+
+def lines_after(platform: Platform, position: int) -> Iterator[tuple[int, str, Change]]:
+    """Each line after a byte position: where it ends, its hash and its entry."""
+    with suppress(FileNotFoundError), platform.home.changes.open("rb") as file:
+        file.seek(position)
+        for line in file:
+            if not line.endswith(b"\n"):
+                return  # it is being written, or a crash left half of it
+            position += len(line)
+            data = orjson.loads(line)
+            yield position, data["hash"], Change(**data["record"])
+
+
+class _Log:
+    """The log and its pending entries, while this process has the lock. Methods raise OSError."""
+
+    def __init__(self, platform: Platform, descriptor: int) -> None:
+        self._platform, self._descriptor = platform, descriptor
+        self._hash, self.end = last_line(descriptor)
+
+    def append(self, changes: Iterable[Change]) -> None:
+        """Appends all of the entries durably, or none."""
+        latest, data = self._hash, bytearray()
+        for change in changes:
+            latest, line = chained_line(latest, asdict(change))
+            data += line
+        if not data:
+            return
+        os.ftruncate(self._descriptor, self.end)  # a crash may have left half a line
+        if os.pwrite(self._descriptor, data, self.end) < len(data):
+            os.ftruncate(self._descriptor, self.end)
+            raise OSError("no space is left")
+        os.fsync(self._descriptor)
+        self._hash, self.end = latest, self.end + len(data)
+
+    def append_limited(
+        self, changes: Iterable[tuple[Change, str]], *, is_final: bool = False
+    ) -> None:
+        """Appends or counts entries, each with its interface; see ``RefusalLimits``."""
+        limits = _read_limits(self._platform)
+        before, lines = limits.to_json(), limits.advance(self._platform.clock.now())
+        for change, interface in changes:
+            lines += limits.add(change, interface)
+        if is_final:
+            lines += limits.take_pending()
+        if (after := limits.to_json()) != before:
+            path = _limits_file(self._platform)
+            path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+            part = path.with_suffix(".part")
+            part.write_bytes(after)
+            self.append(lines)
+            part.replace(path)
+
+    def begin(self, path: Path, change: Change, held: ExitStack) -> int:
+        """Stores a running attempt, and returns its file, which is locked until ``held`` ends."""
+        self.append_abandoned()
+        path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+        descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
+        held.callback(os.close, descriptor)
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        _write_state(descriptor, change)
+        return descriptor
+
+    def append_abandoned(self) -> None:
+        """Appends the attempts that no process holds any more."""
+        for path, change, is_held in _open_attempts(self._platform):
+            if not is_held:
+                self.append([change] if change else [])
+                path.unlink()
+
+
+@contextmanager
+def _locked(platform: Platform) -> Iterator[_Log]:
+    platform.home.make()
+    platform.home.changes.parent.mkdir(exist_ok=True)
+    descriptor = os.open(platform.home.changes, os.O_RDWR | os.O_CREAT, 0o600)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        yield _Log(platform, descriptor)
+    finally:
+        os.close(descriptor)
+
+
+@contextmanager
+def _or_unavailable(platform: Platform, subject: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        why = error.strerror or error
+        what = f"{subject}: this cannot be recorded in {platform.home.changes}: {why}"
+        raise Unavailable(what, "Nothing was changed. Free some disk space.") from error
+
+
+def _end(platform: Platform, path: Path, descriptor: int, change: Change) -> None:
+    """Moves an attempt into the log. Never raises, because its outcome stands either way."""
+    try:
+        with _locked(platform) as log:
+            if change.outcome == REFUSED:
+                log.append_limited([(change, "")])
+            else:
+                log.append([change])
+            path.unlink(missing_ok=True)
+    except OSError as error:
+        _log.warning("%s %s is not in the audit log yet: %s", change.action, change.name, error)
+        with suppress(OSError):
+            _write_state(descriptor, change)  # for the next user of the log
+
+
+def _snapshot(platform: Platform, is_final: bool = False) -> tuple[int | None, list[Change]]:
+    """Where the log ends after settling it, if that is known, and the pending entries then."""
+    if not (_attempts(platform).parent.exists() and platform.home.changes.exists()):
+        return None, []
+    try:
+        with _locked(platform) as log:
+            log.append_abandoned()
+            log.append_limited([], is_final=is_final)
+            return log.end, _pending(platform)
+    except OSError:  # a full or read-only disk must not keep anybody from reading
+        return None, _pending(platform)
+
+
+def _pending(platform: Platform) -> list[Change]:
+    attempts = [change for _, change, _ in _open_attempts(platform) if change]
+    return [*attempts, *_read_limits(platform).pending()]
+
+
+def _open_attempts(platform: Platform) -> Iterator[tuple[Path, Change | None, bool]]:
+    """Each attempt's file, its entry if that was written fully, and whether a process holds it."""
+    for path in sorted(_attempts(platform).glob("*")):
+        with path.open("rb") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                is_held = False
+            except BlockingIOError:
+                is_held = True
+            states = file.read().split(b"\n")[:-1]
+        change = Change(**orjson.loads(states[-1])) if states else None
+        if change and change.outcome == RUNNING and not is_held:
+            work = path.name.partition(".")[2]
+            if work and Desk(platform.home.work).was_cancelled(work):
+                change = replace(change, outcome=CANCELLED)
+            else:
+                change = replace(change, outcome=INTERRUPTED, reason=_KILLED)
+        yield path, change, is_held
+
+
+def _write_state(descriptor: int, change: Change) -> None:
+    line = orjson.dumps(change) + b"\n"
+    if os.write(descriptor, line) < len(line):
+        raise OSError("no space is left")
+    os.fsync(descriptor)
+
+
+def _read_limits(platform: Platform) -> RefusalLimits:
+    try:
+        return RefusalLimits.from_json(_limits_file(platform).read_bytes())
+    except (FileNotFoundError, ValueError, KeyError, TypeError):  # a power cut may empty the file
+        return RefusalLimits()
+
+
+def _attempts(platform: Platform) -> Path:
+    return platform.home.run / "audit" / "attempts"
+
+
+def _limits_file(platform: Platform) -> Path:
+    return platform.home.run / "audit" / "refusals.json"

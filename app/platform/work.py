@@ -36,6 +36,7 @@ _MOST, _MOST_EACH = 8, 4
 _UNSAFE = re.compile(r"[^\w.-]+")
 _ID = re.compile(r"[0-9a-f]{32}")
 _BY, _PROCESS, _LOG, _FILE = "by", "process", "log.txt", "file"
+_CANCELLED = "cancelled"
 _WORKER = "tondo.app.operations.worker"
 _APART = f'"$@" >{_LOG} 2>&1 & echo $!'
 """Starts a process that is no child of this one: Ray kills the children of a worker that ends."""
@@ -127,13 +128,21 @@ class Desk:
         """The step that work has come to, how much of it is done, and the total."""
         return latest_progress(self._own(by, id))
 
-    def cancel(self, by: str, id: str) -> None:
-        """Cancels work that is running."""
+    def cancel(self, by: str, id: str) -> bool:
+        """Cancels work, and returns whether it was still running."""
         place = self._own(by, id)
-        if (process := self._process(place)) is not None:
-            with suppress(psutil.NoSuchProcess):
-                for each in (*process.children(recursive=True), process):
+        if (process := self._process(place)) is None:
+            return False
+        (place / _CANCELLED).touch()
+        with suppress(psutil.NoSuchProcess):
+            for each in (*process.children(recursive=True), process):
+                with suppress(psutil.NoSuchProcess):
                     each.kill()
+        return True
+
+    def was_cancelled(self, id: str) -> bool:
+        """Whether its caller stopped the work, as opposed to a crash."""
+        return (self.folder / id / _CANCELLED).exists()
 
     def _check_room(self, size: int) -> None:
         self.folder.mkdir(parents=True, exist_ok=True)

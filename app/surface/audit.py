@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from collections.abc import Mapping
+from typing import Annotated, Any
 
 import typer
 
@@ -29,7 +30,7 @@ def changes(
     ] = "",
     output: OutputOption = Output.table,
 ) -> None:
-    """List who changed which resource or model version, oldest first."""
+    """List who changed or tried to change what, and the outcome, oldest first."""
     if context.invoked_subcommand is not None:
         return
     with usage():
@@ -37,9 +38,17 @@ def changes(
     columns = {
         "TIME": lambda row: brief(row["at"]),
         "WHO": lambda row: row["actor"] or "-",
-        **fields("action", "subject", "what", "reason"),
+        "ACTION": action_in,
+        "OUTCOME": lambda row: row.get("outcome", "unknown"),
+        **fields("subject", "what", "reason"),
     }
     show_list(rows, columns, output, none="There are no such changes.")
+
+
+def action_in(row: Mapping[str, Any]) -> str:
+    """The action of a row, without the word that its outcome repeats."""
+    action: str = row["action"]
+    return action.removesuffix(" failed") if "outcome" in row else action
 
 
 @app.command()

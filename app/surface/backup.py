@@ -34,11 +34,11 @@ def backup(
     """
     from tondo.app.backup.making import back_up, existing_home
     from tondo.app.backup.stored import back_up_to, is_stored, on_disk
-    from tondo.app.platform.change_record import PLATFORM, try_on_record
+    from tondo.app.platform.change_record import PLATFORM, on_record
 
     existing_home(platform())
-    try_on_record(platform(), PLATFORM, "backup", "back up", folder)
-    with progress("backup", in_logs=True) as advance:
+    attempt = on_record(platform(), PLATFORM, "backup", "back up", folder, required=False)
+    with attempt, progress("backup", in_logs=True) as advance:
         if is_stored(folder):
             made = back_up_to(platform(), folder, keep, advance)
         else:

@@ -101,7 +101,7 @@ class Store(Installation):
             return Result(change.planned if change.is_empty else change.apply(reason=reason))
 
     def watch(self, since: str = "now") -> Iterator[Result]:
-        """Yields each change of a resource or model version as it happens, without end.
+        """Yields each change, and each failed or refused attempt, as it happens, without end.
 
         ``since`` is the ``token`` of an earlier change, after which it goes on, or ``start``.
         """
@@ -160,9 +160,11 @@ class Store(Installation):
     ) -> str:
         """Starts a run as a Ray job, given the other fields of ``POST /runs``; returns its id."""
         from tondo.app.models.training import located, start
+        from tondo.app.platform.change_record import failure_on_record
 
-        run = self._request(model, request, project)
-        start(self._platform, located(self._platform, run))
+        with failure_on_record(self._platform, "", model, "train"):
+            run = self._request(model, request, project)
+            start(self._platform, located(self._platform, run))
         return run.run_id
 
     def await_training(self, run: str, advance: Advance = no_progress) -> Result:
@@ -192,10 +194,12 @@ class Store(Installation):
         """Trains in this process, given the other fields of ``POST /runs``."""
         from tondo.app.models.training import run_here
         from tondo.app.models.training_quota import refuse_over_quota
+        from tondo.app.platform.change_record import failure_on_record
 
-        run = self._request(model, request, project)
-        if self._platform.cluster() is not None:
-            refuse_over_quota(self._platform, run.family, run.run_id)
+        with failure_on_record(self._platform, "", model, "train"):
+            run = self._request(model, request, project)
+            if self._platform.cluster() is not None:
+                refuse_over_quota(self._platform, run.family, run.run_id)
         run_here(self._platform, run, advance)
         return self._ended(self.run(run.run_id))
 

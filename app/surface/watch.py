@@ -10,6 +10,7 @@ import orjson
 import typer
 
 from tondo.app.errors import usage
+from tondo.app.surface.audit import action_in
 from tondo.app.surface.output import Output, OutputOption, as_yaml, brief, say
 from tondo.app.surface.session import here
 
@@ -23,7 +24,7 @@ def watch(
     ] = "now",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show each change of resources and model versions as it happens, until Ctrl-C.
+    """Show each change and each failed or refused attempt as it happens, until Ctrl-C.
 
     With -o json, every line is a change with a token, from which another watch can resume.
     """
@@ -38,4 +39,6 @@ def _line(change: Mapping[str, Any], output: Output) -> str:
     if output is Output.yaml:
         return as_yaml([change])
     who, what = change["actor"] or "-", [change["subject"], change["what"], change["reason"]]
-    return "  ".join([brief(change["at"]), who, change["action"], *filter(None, what)])
+    outcome = "" if change.get("outcome", "done") == "done" else f"[{change['outcome']}]"
+    parts = [brief(change["at"]), who, action_in(change), outcome, *what]
+    return "  ".join(filter(None, parts))

@@ -16,6 +16,7 @@ from urllib.parse import unquote
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
 from tondo.serving.errors import Forbidden, Unauthorized
+from tondo.serving.refusals import UNKNOWN
 
 KINDS = ("models", "features", "sources")
 """What a key can be limited to: ``KIND/NAME``, as in the paths of requests."""
@@ -32,6 +33,10 @@ class KeyCheck(Protocol):
 
     def covers(self, authorization: bytes, path: str) -> bool:
         """Whether the valid key in the header may be used for a request to this path."""
+        ...
+
+    def actor(self, authorization: bytes) -> str:
+        """Who sends this header, for the audit log: ``key:NAME``, also of an expired key."""
         ...
 
 
@@ -73,11 +78,16 @@ class OpenAccess:
         """Always true."""
         return True
 
+    def actor(self, authorization: bytes) -> str:
+        """Always ``unknown``."""
+        return UNKNOWN
+
 
 @dataclass(frozen=True, slots=True)
 class _Grant:
     """What a key may be used for, everything if ``only`` is empty, and until when (UTC µs)."""
 
+    name: str
     only: tuple[str, ...]
     expires_at: int | None
 
@@ -113,11 +123,20 @@ class FileKeys:
         only = self._limited.get(authorization)
         return only is None or any(fnmatchcase(subject_of(path), pattern) for pattern in only)
 
-    def _check(self, authorization: bytes, now: int) -> bool:
+    def actor(self, authorization: bytes) -> str:
+        """``key:NAME`` for a key in the file, even an expired one, and otherwise ``unknown``."""
+        self.allows(authorization)  # reads the file again if it is time
+        grant = self._grant_for(authorization)
+        return UNKNOWN if grant is None else f"key:{grant.name}"
+
+    def _grant_for(self, authorization: bytes) -> _Grant | None:
         scheme, _, key = authorization.partition(b" ")
         if scheme.lower() != b"bearer":
-            return False
-        grant = self._grants.get(hashlib.sha256(key.strip()).hexdigest())
+            return None
+        return self._grants.get(hashlib.sha256(key.strip()).hexdigest())
+
+    def _check(self, authorization: bytes, now: int) -> bool:
+        grant = self._grant_for(authorization)
         if grant is None or (grant.expires_at is not None and grant.expires_at <= now):
             return False
         if grant.only:
@@ -141,8 +160,8 @@ class FileKeys:
 
 
 def _grant(entry: Mapping[str, Any]) -> _Grant:
-    expires_at = entry.get("expires_at")
-    return _Grant(tuple(entry.get("only", ())), None if expires_at is None else int(expires_at))
+    expires_at, only = entry.get("expires_at"), tuple(entry.get("only", ()))
+    return _Grant(entry.get("name", ""), only, None if expires_at is None else int(expires_at))
 
 
 def subject_of(path: str) -> str:

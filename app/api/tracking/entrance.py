@@ -15,10 +15,11 @@ from starlette.responses import Response
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
 from tondo.app.api.callers import Callers
 from tondo.app.api.entrance import App, Message, Receive, Scope, Send
-from tondo.app.api.refusals import REFUSED, Refusals
+from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.workspaces import workspace_of
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.operations.permissions import refuse_without
+from tondo.serving.refusals import Refusal, is_denial
 from tondo.serving.web.access import refuse_other_names
 from tondo.serving.web.problem import reason_of, status_of
 
@@ -47,6 +48,9 @@ class Tracking:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Handles one ASGI connection."""
+        if scope["type"] == "lifespan":
+            await self._lifespan(receive, send)
+            return
         if scope["type"] != "http":
             await self._mlflow(scope, receive, send)
             return
@@ -59,10 +63,11 @@ class Tracking:
                 raise NotFound(f"{path} is not supported here", "Use MLflow's own server for it.")
             refuse_without(who, _role_for(scope["method"], path), project or EVERYWHERE)
         except TondoError as error:
-            status, title = status_of(error)
-            if status in REFUSED:
-                name = who.name if who else "unknown"
-                self._refusals.add(name, scope["path"], f"{scope['method']}: {title}")
+            if is_denial(error):
+                authorization = headers.get("authorization", "")
+                actor = who.name if who else self._refusals.stranger(authorization)
+                what = f"{scope['method']}: {status_of(error)[1]}"
+                self._refusals.add(Refusal(actor, "MLflow", scope["path"], what, error.what))
             await _refusal(error)(scope, receive, send)
             return
         caller.set(who)
@@ -72,6 +77,14 @@ class Tracking:
             await self._update(inner, receive, send, project)
         else:
             await self._mlflow(inner, receive, send)
+
+    async def _lifespan(self, receive: Receive, send: Send) -> None:
+        """Writes the buffered refusals before the process ends."""
+        await receive()
+        await send({"type": "lifespan.startup.complete"})
+        await receive()
+        await run_in_threadpool(self._refusals.write)
+        await send({"type": "lifespan.shutdown.complete"})
 
     def _identify(self, headers: Headers) -> Identity:
         if self._callers.are_not_asked:

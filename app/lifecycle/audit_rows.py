@@ -1,0 +1,136 @@
+"""Turns the entries of the three logs into the rows of ``tondo audit`` and ``tondo watch``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from typing import Any
+
+from tondo.app.control import runs
+from tondo.app.control.catalog import PHASE, Event
+from tondo.app.control.resources import Stored
+from tondo.app.platform.changes import (
+    ACCESS,
+    CANCELLED,
+    DONE,
+    DRY_RUN,
+    FAILED,
+    FAILED_SUFFIX,
+    NOT_RECORDED,
+    REFUSED,
+    RUNNING,
+    UNSUCCESSFUL,
+    Change,
+)
+from tondo.app.rules.feed import course_of
+from tondo.training.gallery import AuditEntry
+
+Data = dict[str, Any]
+_RUN_OUTCOMES = {
+    **dict.fromkeys(runs.OPEN, RUNNING),
+    runs.FAILED: FAILED,
+    runs.CANCELLED: CANCELLED,
+}
+_RULE_FAILED = "failed"
+_KEY = "Key"
+
+
+def of_event(event: Event, outcome: str = "") -> tuple[int, Data]:
+    """The time (UTC µs) and row of a catalog event; ``outcome`` comes from later ones."""
+    what = event.data.get("order", f"generation {event.generation}")
+    if event.action == PHASE:
+        what = f"{event.data['from'] or 'none'} -> {event.data['to']}"
+    subject, reason = f"{event.kind}/{event.name}", event.data.get("reason", "")
+    outcome = outcome or _outcome_of(event)
+    return event.at, _row(event.actor, event.action, subject, what, reason, outcome)
+
+
+def of_entry(entry: AuditEntry) -> tuple[int, Data]:
+    """The time (UTC µs) and row of a change in the model registry."""
+    data, subject = entry.data, entry.subject
+    what = f"run {data['run']}" if data.get("run") else ""
+    if "alias" in data:
+        subject = f"{subject}@{data['alias']}"
+        what = f"version {data['from'] or 'none'} -> {data['to'] or 'none'}"
+    elif "labels" in data:
+        what = ", ".join(f"{name}={value}" for name, value in data["labels"].items())
+    return entry.at, _row(entry.actor, entry.action, subject, what, data.get("reason", ""), DONE)
+
+
+def of_change(change: Change) -> tuple[int, Data]:
+    """The time (UTC µs) and row of any other attempt."""
+    change = _upgraded(change)
+    subject = f"{change.kind}/{change.name}" if change.kind else change.name
+    is_marked = change.outcome in UNSUCCESSFUL and change.action != "refuse"
+    action = change.action + FAILED_SUFFIX * is_marked
+    times = f"{change.count:,} times" if change.count > 1 else ""
+    what = ", ".join(filter(None, (change.what, times)))
+    row = _row(change.actor, action, subject, what, change.reason, change.outcome)
+    return change.at, {**row, "count": change.count}
+
+
+def later_outcomes(events: Iterable[Event], rules: Iterable[Stored]) -> Mapping[int, str]:
+    """The outcomes of trainings and of rules' decisions, by the position of their first event."""
+    outcomes, latest = dict[int, str](), dict[tuple[str, str], int]()
+    for event in events:
+        key = event.kind, event.name
+        if event.kind == "Run" and event.action == "create":
+            latest[key] = event.position
+        elif event.kind == "Run" and event.action == PHASE and key in latest:
+            outcomes[latest[key]] = _outcome_of(event)
+        elif event.kind == "Rule" and event.action == "order":
+            if event.data.get("order") == _RULE_FAILED and key in latest:
+                outcomes[latest[key]] = FAILED
+            latest[key] = event.position
+    for rule in rules:
+        course, key = course_of(rule), ("Rule", rule.resource.name)
+        if course is not None and course.firing is not None and key in latest:
+            outcomes[latest[key]] = RUNNING  # it retries its latest decision
+    return outcomes
+
+
+def joined(changes: Iterable[Change]) -> Iterator[Change]:
+    """One entry for each attempt. Format 1 wrote a second line for an attempt that failed."""
+    entries, latest = list[Change](), dict[tuple[str, str, str, str], int]()
+    for change in changes:
+        if change.format == 1:
+            action = change.action.removesuffix(FAILED_SUFFIX)
+            key = change.actor, action, change.kind, change.name
+            if action == change.action:
+                latest[key] = len(entries)
+            elif key in latest:
+                index = latest.pop(key)
+                entries[index] = replace(entries[index], outcome=FAILED, reason=change.what)
+                continue
+        entries.append(change)
+    return iter(entries)
+
+
+def _upgraded(change: Change) -> Change:
+    """An entry with the outcome that a line of format 1 reveals, if any."""
+    if change.outcome != NOT_RECORDED:
+        return change
+    if change.kind == ACCESS:
+        what, _, times = change.what.removesuffix(" times").rpartition(", ")
+        if change.what.endswith(" times") and times.replace(",", "").isdecimal():
+            return replace(change, outcome=REFUSED, what=what, count=int(times.replace(",", "")))
+        return replace(change, outcome=REFUSED)
+    if change.action.endswith(FAILED_SUFFIX):
+        return change.as_failure()
+    return replace(change, outcome=DRY_RUN) if "dryRun=True" in change.what else change
+
+
+def _outcome_of(event: Event) -> str:
+    if event.kind == "Run" and event.action == PHASE:
+        return _RUN_OUTCOMES.get(event.data["to"], DONE)
+    if event.kind == "Run" and event.action == "create":
+        return RUNNING
+    if event.kind == "Rule" and event.data.get("order") == _RULE_FAILED:
+        return FAILED
+    # Earlier releases noted changes of keys here before they tried them.
+    return NOT_RECORDED if event.kind == _KEY else DONE
+
+
+def _row(actor: str, action: str, subject: str, what: str, reason: str, outcome: str) -> Data:
+    row = {"actor": actor, "action": action, "subject": subject, "what": what, "reason": reason}
+    return {**row, "outcome": outcome, "count": 1}

@@ -1,0 +1,27 @@
+"""Brings the requests that a replica has refused into the audit log, from any node."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from tondo.app.platform.change_record import record_refusals
+from tondo.app.platform.compose import Platform, platform_at
+from tondo.app.platform.other_nodes import beside
+from tondo.serving.refusals import Refusal
+
+
+def send_refusals(platform: Platform, refusals: Mapping[Refusal, int]) -> None:
+    """Records refusals here, or in a task on the node with the home if this one has only copies."""
+    if not platform.home.copied.exists():
+        record_refusals(platform, refusals)
+        return
+    import ray
+
+    task = ray.remote(_record_at_home).options(num_cpus=0, **beside(platform.home))
+    # No timeout: a task that was given up could still run, and the retry would count twice.
+    ray.get(task.remote(str(platform.home.root), dict(refusals)))
+
+
+def _record_at_home(home: str, refusals: Mapping[Refusal, int]) -> None:
+    record_refusals(platform_at(Path(home)), refusals)

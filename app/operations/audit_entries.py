@@ -1,0 +1,90 @@
+"""What the audit log says about a call of an operation."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from pydantic import BaseModel
+
+from tondo.app.control.kinds import kind_of
+from tondo.app.control.names import STORED
+from tondo.app.control.runs import CANCELLED
+from tondo.app.errors import TondoError
+from tondo.app.platform.change_record import PLATFORM
+from tondo.app.platform.changes import DONE, DRY_RUN, FAILED
+from tondo.app.platform.compose import Platform
+
+_KINDS = {
+    "deployment": "Deployment",
+    "experiment": "Experiment",
+    "key": "Key",
+    "monitor": "Monitor",
+    "run": "Run",
+    "schedule": "Schedule",
+    "service": "FeatureService",
+    "source": "Source",
+    "view": "FeatureView",
+}
+"""What each argument of a path names."""
+_PRIVATE_FIELDS = ("code",)
+_LONGEST_VALUE, _LONGEST_SUMMARY = 200, 500
+
+
+def subject_of(
+    platform: Platform, route: str, path: Mapping[str, str], body: BaseModel | None, kind: str = ""
+) -> tuple[str, str]:
+    """The kind and name of what a call changes; models have no kind.
+
+    ``platform`` resolves the caller's names, ``path`` has the arguments in the ``route``, and
+    ``kind`` is the one that the operation declares, if any.
+    """
+    area, name = route.split("/")[1], getattr(body, "name", "") or getattr(body, "table", "")
+    if kind:
+        return kind, next(iter(path.values()), name or (area if kind == PLATFORM else "all"))
+    with suppress(TondoError):  # the call itself reports an invalid name
+        if "kind" in path:
+            return kind_of(path["kind"]), path["name"]
+        if address := getattr(body, "resource", ""):
+            kind, _, name = address.partition("/")
+            return kind_of(kind), platform.called(kind_of(kind), name)
+        if family := getattr(body, "family", ""):
+            return "", platform.called("ModelFamily", family)
+    if "alias" in path:
+        return "", f"{path['family']}@{path['alias']}"
+    if model := path.get("reference") or path.get("family"):
+        return "", model
+    if argument := next((each for each in path if each in _KINDS), ""):
+        return _KINDS[argument], path[argument]
+    if area == "keys":
+        return "Key", name or "all"
+    is_named = platform.project not in ("", STORED)
+    return ("Project", platform.project) if is_named else (PLATFORM, area)
+
+
+def summary_of(body: BaseModel | None) -> str:
+    """The fields of a request in short, without definitions, code, rows or folders."""
+    fields = {} if body is None else body.model_dump(by_alias=True, exclude_unset=True)
+    skipped = ("name", "table", *_PRIVATE_FIELDS)
+    parts = [f"{n}={_short(value)}" for n, value in fields.items() if value and n not in skipped]
+    return ", ".join(parts)[:_LONGEST_SUMMARY]
+
+
+def outcome_in(operation: str, body: BaseModel | None, result: Any) -> tuple[str, str]:
+    """The outcome of a call that returned, and its reason; some results report a failure."""
+    if getattr(body, "dry_run", False):
+        return DRY_RUN, ""
+    if operation == "cancel" and result["phase"] != CANCELLED:
+        return FAILED, f"the run is in the phase {result['phase']}"
+    rows = [row for row in result if isinstance(row, Mapping)] if isinstance(result, list) else []
+    if problems := [row["problem"] for row in rows if row.get("problem")]:
+        return FAILED, f"{len(problems)} of {len(rows)} failed: {problems[0]}"
+    return DONE, ""
+
+
+def _short(value: Any) -> str:
+    if isinstance(value, dict) or (isinstance(value, list) and isinstance(value[0], dict)):
+        return f"({len(value)})"
+    values = value if isinstance(value, list) else [value]
+    return " ".join(str(each).rpartition("/")[2] for each in values)[:_LONGEST_VALUE]

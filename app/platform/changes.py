@@ -1,0 +1,92 @@
+"""Entries of the audit log for attempts that leave no new resource or model version."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, replace
+
+from tondo.app.errors import Cancelled, Hidden, TondoError
+from tondo.serving.refusals import is_denial
+
+ACCESS = "Access"
+"""The kind of an entry about a request; its name is the request's path."""
+DONE, DRY_RUN, RUNNING = "done", "dry run", "running"
+REFUSED, FAILED, CANCELLED = "refused", "failed", "cancelled"
+INTERRUPTED = "interrupted"
+"""The process was killed, so the change may have been made fully, partly or not at all."""
+NOT_RECORDED = "unknown"
+"""The outcome of an entry from a release that did not record outcomes."""
+UNSUCCESSFUL = (REFUSED, FAILED, CANCELLED, INTERRUPTED)
+FAILED_SUFFIX = " failed"
+"""Ends the action of an unsuccessful attempt in rows, for readers that do not know ``outcome``."""
+FORMAT = 2
+
+_SECRETS = (
+    (re.compile(r"tondo_[\w-]{40,}|eyJ[\w-]{8,}\.[\w.-]*", re.ASCII), "***"),  # keys and JWTs
+    (re.compile(r"://[^\s/]*@"), "://***@"),
+    (re.compile(r"(?i)(password|secret|token|signature|api_?key)=[^\s,&]+"), r"\1=***"),
+)
+_URL_PATH = re.compile(r"(https?://[^\s/?]+)[/?]\S+")
+"""The path of a webhook's URL is its secret."""
+_LONGEST_TEXT, _LONGEST_REASON = 4_000, 300
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """What somebody tried to do to something, at a time in UTC µs, and how it ended.
+
+    ``kind`` is empty for a model. ``count`` is the number of equal attempts that the entry stands
+    for. The defaults are what a line of format 1 means.
+    """
+
+    at: int
+    actor: str
+    action: str
+    kind: str
+    name: str
+    what: str = ""
+    outcome: str = NOT_RECORDED
+    reason: str = ""
+    count: int = 1
+    format: int = 1
+
+    def as_failure(self) -> Change:
+        """Converts an entry whose action ends with " failed", and whose ``what`` is the reason."""
+        action = self.action.removesuffix(FAILED_SUFFIX)
+        return replace(self, action=action, outcome=FAILED, what="", reason=self.what)
+
+    def cleaned(self) -> Change:
+        """The entry as it is stored: without secrets, and without control characters."""
+        reason = _URL_PATH.sub(r"\1/***", _clean(self.reason))
+        return replace(
+            self,
+            actor=_clean(self.actor),
+            name=_clean(self.name),
+            what=_clean(self.what),
+            reason=shortened(reason, _LONGEST_REASON),
+            format=FORMAT,
+        )
+
+
+def outcome_of(error: BaseException) -> str:
+    """How an attempt ended that raised this error."""
+    if isinstance(error, KeyboardInterrupt | Cancelled):
+        return CANCELLED
+    return REFUSED if isinstance(error, Hidden) or is_denial(error) else FAILED
+
+
+def reason_for(error: BaseException) -> str:
+    """Why an attempt ended. The messages of unexpected errors may contain anything."""
+    return error.what if isinstance(error, TondoError) else type(error).__name__
+
+
+def shortened(text: str, size: int) -> str:
+    """The start of a text, at most ``size`` bytes in UTF-8."""
+    return text.encode()[:size].decode(errors="ignore")
+
+
+def _clean(text: str) -> str:
+    text = text[:_LONGEST_TEXT]
+    for pattern, replacement in _SECRETS:
+        text = pattern.sub(replacement, text)
+    return text if text.isprintable() else "".join(c if c.isprintable() else " " for c in text)

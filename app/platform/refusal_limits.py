@@ -1,0 +1,99 @@
+"""Decides which refusals get their own line in the audit log, so that a flood cannot fill the disk.
+
+The first refusal of a kind in each hour is written at once. Its repeats are counted, and written as
+one more line when the hour ends. After ``MOST_PER_DAY`` first lines, a caller's further refusals
+are all of one kind until the day ends. So a caller adds at most 2 * (500 + 2 * 24) lines a day,
+however many paths, invalid keys and processes are involved, and never uses another caller's share.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field, replace
+
+import orjson
+
+from tondo.app.platform.changes import ACCESS, REFUSED, Change, shortened
+from tondo.features.durations import DAY, HOUR
+from tondo.serving.refusals import OTHERS, UNKNOWN
+
+MOST_PER_DAY = 500
+_LONGEST = 200
+
+
+@dataclass(slots=True)
+class RefusalLimits:
+    """The state that all processes of an installation share.
+
+    ``used`` is the number of first lines of each caller today. ``repeats`` has each kind of refusal
+    of this hour, with the time of the latest and the count of those that are not written yet.
+    """
+
+    hour: int = 0
+    used: Counter[str] = field(default_factory=Counter)
+    repeats: dict[Change, Change] = field(default_factory=dict)
+
+    @classmethod
+    def from_json(cls, data: bytes) -> RefusalLimits:
+        """Reads what ``to_json`` wrote. Raises ValueError, KeyError or TypeError for other data."""
+        state = orjson.loads(data)
+        repeats = (Change(**each) for each in state["repeats"])
+        return cls(state["hour"], Counter(state["used"]), {_kind(each): each for each in repeats})
+
+    def to_json(self) -> bytes:
+        """The state as it is stored."""
+        repeats = [*self.repeats.values()]
+        return orjson.dumps({"hour": self.hour, "used": dict(self.used), "repeats": repeats})
+
+    def add(self, change: Change, interface: str) -> list[Change]:
+        """Counts a refused or failed attempt, and returns the lines to write now."""
+        name, what = shortened(change.name, _LONGEST), shortened(change.what, _LONGEST)
+        change = replace(change, name=name, what=what)
+        # Strangers cannot be told apart, but a flood at one entrance need not hide the others.
+        caller = f"{UNKNOWN} {interface}" if change.actor == UNKNOWN else change.actor
+        if _kind(change) not in self.repeats:
+            if self.used[caller] < MOST_PER_DAY:
+                self.used[caller] += 1
+            else:
+                change = _without_details(change, interface)
+        kind = _kind(change)
+        if kind not in self.repeats:
+            self.repeats[kind] = replace(change, count=0)
+            return [change]
+        self.repeats[kind] = replace(change, count=self.repeats[kind].count + change.count)
+        return []
+
+    def advance(self, now: int) -> list[Change]:
+        """Begins a new hour or day if it is time, and returns the lines to write now."""
+        if now // HOUR == self.hour:
+            return []
+        if now // DAY != self.hour * HOUR // DAY:
+            self.used.clear()
+        lines = self.pending()
+        self.hour, self.repeats = now // HOUR, {}
+        return lines
+
+    def pending(self) -> list[Change]:
+        """The repeats that are not written yet."""
+        return [change for change in self.repeats.values() if change.count]
+
+    def take_pending(self) -> list[Change]:
+        """Returns the repeats before their hour has ended, and counts from zero again."""
+        lines = self.pending()
+        self.repeats = {kind: replace(each, count=0) for kind, each in self.repeats.items()}
+        return lines
+
+
+def request_action(outcome: str) -> str:
+    """The action of an entry about a request."""
+    return "refuse" if outcome == REFUSED else "request"
+
+
+def _kind(change: Change) -> Change:
+    return replace(change, at=0, count=0)
+
+
+def _without_details(change: Change, interface: str) -> Change:
+    what, action = interface if change.actor == UNKNOWN else "", request_action(change.outcome)
+    reason = f"more than {MOST_PER_DAY} different requests today"
+    return replace(change, action=action, kind=ACCESS, name=OTHERS, what=what, reason=reason)

@@ -1,0 +1,104 @@
+"""Counts refused requests in memory, and passes them to the audit log in batches."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from collections.abc import Callable, Mapping
+from threading import Lock, Timer
+from typing import NamedTuple
+
+from tondo.features.errors import TondoError
+from tondo.serving.errors import Forbidden, Unauthorized
+
+UNKNOWN = "unknown"
+"""The actor of a request without known credentials."""
+OTHERS = "others"
+"""The path under which a caller's requests are counted once there are too many different ones."""
+_QUOTA = "(Quota/"
+"""Quota errors have different types, for their statuses, but all of them cite the quota."""
+_MOST_PER_CALLER = 500
+_LONGEST = 1_000
+_RETRY_S = 30.0
+_log = logging.getLogger("tondo.audit")
+
+
+class Refusal(NamedTuple):
+    """A request that was not carried out; ``is_denied`` is false for one that merely failed."""
+
+    actor: str
+    interface: str
+    path: str
+    what: str
+    reason: str = ""
+    is_denied: bool = True
+
+
+WriteRefusals = Callable[[Mapping[Refusal, int]], object]
+"""Stores refusals, each with the number of its requests."""
+
+
+def is_denial(error: BaseException) -> bool:
+    """Whether an error means missing credentials, a missing permission or a used-up quota."""
+    if isinstance(error, Unauthorized | Forbidden):
+        return True
+    return isinstance(error, TondoError) and _QUOTA in error.what
+
+
+class RefusalBuffer:
+    """Collects refusals without blocking, and writes them in a thread after ``wait_s`` seconds.
+
+    Each caller has their own share of the memory, so one cannot crowd out another.
+    """
+
+    def __init__(self, write: WriteRefusals, wait_s: float = 0.5) -> None:
+        self._write, self._wait_s = write, wait_s
+        self._lock, self._writing = Lock(), Lock()
+        self._counts: dict[tuple[str, str], Counter[Refusal]] = {}
+        self._is_scheduled = False
+
+    def add(self, refusal: Refusal) -> None:
+        """Counts one request."""
+        if max(len(refusal.path), len(refusal.reason)) > _LONGEST:
+            path, reason = refusal.path[:_LONGEST], refusal.reason[:_LONGEST]
+            refusal = refusal._replace(path=path, reason=reason)
+        with self._lock:
+            self._count(refusal, 1)
+            self._schedule(self._wait_s)
+
+    def flush(self) -> bool:
+        """Writes what was counted, and returns whether it could. If not, it is retried later."""
+        with self._writing:
+            with self._lock:
+                callers, self._counts = self._counts.values(), {}
+            batch = {refusal: count for counts in callers for refusal, count in counts.items()}
+            try:
+                if batch:
+                    self._write(batch)
+            except Exception as error:
+                _log.error("refused requests are not in the audit log yet: %s", error)
+                with self._lock:
+                    for refusal, count in batch.items():
+                        self._count(refusal, count)
+                return False
+            return True
+
+    def _count(self, refusal: Refusal, count: int) -> None:
+        counts = self._counts.setdefault((refusal.actor, refusal.interface), Counter())
+        if refusal not in counts and len(counts) >= _MOST_PER_CALLER:
+            refusal = refusal._replace(path=OTHERS, what=refusal.interface, reason="")
+        counts[refusal] += count
+
+    def _schedule(self, wait_s: float) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            timer = Timer(wait_s, self._flush_when_due)
+            timer.daemon = True
+            timer.start()
+
+    def _flush_when_due(self) -> None:
+        is_written = self.flush()
+        with self._lock:
+            self._is_scheduled = False
+            if self._counts:
+                self._schedule(self._wait_s if is_written else _RETRY_S)
