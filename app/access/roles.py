@@ -47,6 +47,11 @@ class Identity:
         """Whether the role in a project is this one or a higher one."""
         return max(self.roles.get(project, 0), self.roles.get(EVERYWHERE, 0)) >= role
 
+    def role_in(self, project: str) -> Role | None:
+        """The highest role in a project, or None without access to it."""
+        roles = (self.roles[each] for each in (project, EVERYWHERE) if each in self.roles)
+        return max(roles, default=None)
+
     def may_somewhere(self, role: Role) -> bool:
         """Whether any project has been given this role or a higher one."""
         return any(other >= role for other in self.roles.values())

@@ -26,12 +26,14 @@ class TableSize:
 class Consequences:
     """Consequences of changes, given all resources after them and the sizes of lake tables.
 
-    ``library`` holds the same resources, and the earlier meanings of views.
+    ``library`` holds the same resources, and the earlier meanings of views. Resources with an
+    address in ``hidden`` are counted, but never named.
     """
 
     resources: Sequence[Resource]
     sizes: Mapping[str, TableSize]
     library: Library
+    hidden: Collection[str] = ()
 
     def of_new(self, resource: Resource) -> tuple[str, ...]:
         """What a new resource requires."""
@@ -51,6 +53,11 @@ class Consequences:
 
     def of_change(self, before: Resource, resource: Resource) -> tuple[str, ...]:
         """What must be done again after a change of meaning, and what the change affects."""
+        hidden = sum(address in self.hidden for address in self._all_readers(resource))
+        elsewhere = f"affects {hidden:,} resource{'s' * (hidden != 1)} in other projects"
+        return (*self._visible_effects(before, resource), *([elsewhere] if hidden else []))
+
+    def _visible_effects(self, before: Resource, resource: Resource) -> tuple[str, ...]:
         definition, effects = resource.definition, list(self.of_new(resource))
         if isinstance(definition, Source | Entity):
             # If this changes a view's meaning, the view has a change of its own in the plan.
@@ -63,7 +70,7 @@ class Consequences:
         """Deprecated views that are still read, if the view or a reader is in ``touched``."""
         for resource in self.resources:
             why = resource.spec.get("definition", {}).get("deprecated")
-            users = sorted(self._readers.get(resource.address, ())) if why else []
+            users = sorted(self._visible_readers(resource.address)) if why else []
             if users and not {resource.address, *users}.isdisjoint(touched):
                 readers = ", ".join(users)
                 yield f"{resource.address} is deprecated ({why}) and still read by {readers}"
@@ -73,7 +80,7 @@ class Consequences:
         services = self._reached(resource, "FeatureService")
         services += [resource.name] if resource.kind == "FeatureService" else []
         for service in services:
-            for model in _names(self._readers.get(f"FeatureService/{service}", ()), "ModelFamily"):
+            for model in _names(self._visible_readers(f"FeatureService/{service}"), "ModelFamily"):
                 yield f"model {model} consumes service {service}: train it again"
         deployments = self._reached(resource, "Deployment") if services else []
         if deployments:
@@ -102,15 +109,21 @@ class Consequences:
                 readers.setdefault(need, []).append(resource.address)
         return readers
 
+    def _visible_readers(self, address: str) -> list[str]:
+        return [each for each in self._readers.get(address, ()) if each not in self.hidden]
+
     def _reached(self, resource: Resource, kind: str) -> list[str]:
-        """The names of everything of a kind that needs the resource, directly or not."""
+        """The names of everything visible of a kind that needs the resource, directly or not."""
+        return _names(self._all_readers(resource).difference(self.hidden), kind)
+
+    def _all_readers(self, resource: Resource) -> set[str]:
         reached: set[str] = set()
         waiting = [resource.address]
         while waiting:
             new = set(self._readers.get(waiting.pop(), ())) - reached
             reached |= new
             waiting += new
-        return _names(reached, kind)
+        return reached
 
 
 def _ranges(view: FeatureView) -> Iterator[str]:

@@ -6,17 +6,34 @@ while the project's own files still say ``name``. ``project/name`` is never ambi
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cached_property
 from typing import Any
 
+from tondo.app.access.roles import Identity, Role
+from tondo.app.control.namespaces import (
+    GLOBAL_KINDS,
+    LAYER,
+    MODEL,
+    STREAM,
+    TABLE,
+    VIEW,
+    NameAllocator,
+    full_name,
+    kinds_of,
+    names_of,
+    prefix_for,
+    prefix_of,
+    space_of,
+    without_prefix,
+)
 from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import is_pattern
 from tondo.app.control.specs import DRIFT
-from tondo.app.errors import BadInput, NotFound
+from tondo.app.control.visibility import Visibility
+from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.features.definitions import (
     Entity,
     FeatureService,
@@ -29,20 +46,21 @@ from tondo.features.language.derivation import read_features, renamed_refs
 from tondo.features.naming import did_you_mean, short_name
 from tondo.features.serial import to_data
 
+__all__ = [
+    "MODEL",
+    "STORED",
+    "STREAM",
+    "TABLE",
+    "VIEW",
+    "Names",
+    "full_name",
+    "kinds_of",
+    "lent_views",
+    "with_own_names",
+]
+
 STORED = "*"
 """Stands for a project that names everything as it is stored."""
-MODEL, STREAM, TABLE, VIEW = "model", "stream", "table", "view"
-"""What has names besides the kinds of resources; a model has that in its URL."""
-_VIEWS = {"FeatureView": VIEW, "RequestView": VIEW}
-"""Both kinds of view share their names."""
-_KINDS = {
-    VIEW: tuple(_VIEWS),
-    MODEL: ("Chain", "Deployment"),
-    TABLE: ("Source",),
-    STREAM: ("Source",),
-}
-_COMMON = ("Project", "Quota", "Run")
-"""Kinds whose names are not a project's own."""
 _REFERENCES: Mapping[str, Mapping[str, str]] = {
     "Deployment": {"family": "ModelFamily"},
     "Experiment": {"model": MODEL},
@@ -54,43 +72,51 @@ _REFERENCES: Mapping[str, Mapping[str, str]] = {
 """The fields of each kind that name something, and what."""
 
 
-def kinds_of(space: str) -> Sequence[str]:
-    """The kinds of resources that have such names."""
-    return _KINDS.get(space, (space,))
-
-
-def full_name(project: str, name: str) -> str:
-    """The name of a project's own ``name`` beside that of another one; ``lake.x`` is a table."""
-    prefix = _prefix(project)
-    head, _, last = name.rpartition(".") if name.startswith("lake.") else ("", "", name)
-    is_full = name.startswith(f"{prefix}.") or head.endswith(f".{prefix}")
-    return name if is_full else ".".join(filter(None, (head, prefix, last)))
-
-
-@cache
-def _prefix(project: str) -> str:
-    """What can be part of the names of tables and columns."""
-    return re.sub(r"\W", "_", project)
-
-
 class Names:
-    """The names that projects have."""
+    """The names of projects, as far as a ``caller`` can see them.
 
-    def __init__(self, resources: Iterable[Resource]) -> None:
+    ``former`` are deleted and replaced resources, oldest first; see ``NameAllocator``.
+    """
+
+    def __init__(
+        self,
+        resources: Iterable[Resource],
+        caller: Identity | None = None,
+        former: Iterable[Resource] = (),
+    ) -> None:
+        self._resources, self._former = tuple(resources), former
+        self.visibility = Visibility(caller, self._resources)
         self._stored: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
-        for resource in resources:
+        for resource in filter(self.visibility.includes, self._resources):
             project = resource.project
-            prefix = rf"(^|\.){_prefix(project)}\."
-            for space, name in _names_of(resource):
+            for space, name in names_of(resource):
                 self._stored[space, name][project] = name
-                # Its project writes it without the prefix.
-                short = re.sub(prefix, r"\1", name, count=1)
-                self._stored[space, short].setdefault(project, name)
+                self._stored[space, without_prefix(project, name)].setdefault(project, name)
+
+    @cached_property
+    def _allocator(self) -> NameAllocator:
+        return NameAllocator(self._resources, self._former, self.visibility)
 
     def own(self, project: str, space: str, name: str) -> str:
         """The stored name of what a project calls ``name``, also if it is new."""
-        known = self._stored.get((space, name), {})
-        return known.get(project) or (full_name(project, name) if name in known.values() else name)
+        stored = self.existing(project, space, name)
+        return stored or self._allocator.allocate(project, space, name)
+
+    def of_chain(self, project: str, name: str) -> str:
+        """The stored public name of a chain, which also names its prediction log."""
+        stored = self.existing(project, MODEL, name)
+        chains = (each for each in self._resources if each.kind == "Chain")
+        if stored is not None and any((MODEL, stored) in names_of(each) for each in chains):
+            return stored
+        return self._allocator.allocate(project, MODEL, stored or name, "Chain")
+
+    def existing(self, project: str, space: str, name: str) -> str | None:
+        """The stored name of what a project calls ``name``, or None if it has no such thing."""
+        return self._stored.get((space, name), {}).get(project)
+
+    def is_visible(self, space: str, name: str) -> bool:
+        """Whether a stored name exists and the caller can see it."""
+        return name in self._stored.get((space, name), {}).values()
 
     def features(self, refs: str, project: str = "") -> str:
         """The same for a service, or for views in ``view:feature,view@fingerprint:*``."""
@@ -125,6 +151,9 @@ class Names:
         owner, slash, name = text.partition("/")
         known = self._stored.get((space, name if slash else text), {})
         if slash and owner not in known:
+            if not self.visibility.has_role(Role.VIEWER, owner):
+                hint = "Check the name, and that you have access to its project."
+                raise NotFound(f'"{text}" not found', hint)
             names = [
                 short
                 for (each, short), projects in self._stored.items()
@@ -139,34 +168,26 @@ class Names:
         return next(iter(known.values()), text)
 
 
-def _names_of(resource: Resource) -> Iterator[tuple[str, str]]:
-    if resource.kind in _COMMON:
-        return
-    yield _VIEWS.get(resource.kind, resource.kind), resource.name
-    if resource.kind == "Deployment":
-        yield MODEL, resource.spec.get("model") or resource.spec["family"]
-    if resource.kind == "Chain":
-        yield MODEL, resource.spec["model"] or resource.name
-    if resource.kind == "Source":
-        source = resource.spec["definition"]  # as data, because there may be thousands
-        yield from ((TABLE, source["table"]),) if source.get("at") is None else ()
-        yield from ((STREAM, source["stream"]),) if source["stream"] else ()
-
-
 def lent_views(resources: Iterable[Resource]) -> list[FeatureView]:
     """The views as other projects name them: ``project/view``."""
     return [
-        replace(view, name=f"{_prefix(resource.project)}/{short_name(view.name)}")
+        replace(view, name=f"{prefix_for(resource.project)}/{short_name(view.name)}")
         for resource in resources
         if resource.project and isinstance(view := resource.definition, FeatureView)
     ]
 
 
-def with_own_names(resources: Sequence[Resource], current: Iterable[Resource]) -> list[Resource]:
-    """The resources of projects under names that no other project has.
+def with_own_names(
+    resources: Sequence[Resource],
+    current: Iterable[Resource],
+    caller: Identity | None = None,
+    former: Iterable[Resource] = (),
+) -> list[Resource]:
+    """The resources of projects under names that no other project has; see ``Names``.
 
     A project that was renamed in its folder keeps the names that it had. Raises BadInput for a
-    reference that several projects could mean, and NotFound for an unknown ``project/name``.
+    reference that several projects could mean, and NotFound for an unknown ``project/name`` or for
+    a reference that is hidden from the caller.
     """
     stored = list(current)
     places = {each.origin: each.name for each in stored if each.kind == "Project" and each.origin}
@@ -175,27 +196,73 @@ def with_own_names(resources: Sequence[Resource], current: Iterable[Resource]) -
         for each in resources
         if each.kind == "Project" and places.get(each.origin, each.name) != each.name
     }
-    names = Names(replace(each, project=moved.get(each.project, each.project)) for each in stored)
-    together = {(each.project, *name) for each in resources for name in _names_of(each)}
-    return [_Renaming(each.project, names, together).of(each) for each in resources]
+    placed = (replace(each, project=moved.get(each.project, each.project)) for each in stored)
+    names = Names(placed, caller, former)
+    together = {(each.project, *name) for each in resources for name in names_of(each)}
+    accepted: set[tuple[str, str]] = set()
+    if not names.visibility.is_complete:
+        accepted = {(each.project, name) for each in stored for name in _named_by(each)}
+        accepted |= {(each.project, role) for each in resources for role in _roles_in(each)}
+    tables: dict[tuple[str, str], str] = {}
+    renamed = {}
+    # Sources come first, because experiments name their tables.
+    for index, each in sorted(enumerate(resources), key=lambda pair: pair[1].kind != "Source"):
+        renamed[index] = _Renaming(each, names, together, accepted, tables).renamed()
+        if each.kind == "Source":
+            written, kept = (one.spec["definition"]["table"] for one in (each, renamed[index]))
+            tables[each.project, written] = kept
+    return [renamed[index] for index in range(len(resources))]
+
+
+def _named_by(resource: Resource) -> Iterator[str]:
+    """The names that the spec of a resource refers to."""
+    yield from (resource.spec.get(field, "") for field in _REFERENCES.get(resource.kind, ()))
+    yield from (_split_version(each)[0] for each in resource.spec.get("upstream", ()))
+    yield from _roles_in(resource)
+
+
+def _roles_in(resource: Resource) -> Iterator[str]:
+    """The roles of views in a service, which request views read as if they were views."""
+    service = resource.definition if resource.kind == "FeatureService" else None
+    if isinstance(service, FeatureService):
+        yield from (member.role for member in service.views if isinstance(member, ViewRole))
+
+
+def _split_version(reference: str) -> tuple[str, str]:
+    """The family of a model reference, and its ``@alias`` or ``:version``."""
+    family = reference.partition("@")[0].partition(":")[0]
+    return family, reference.removeprefix(family)
 
 
 @dataclass(frozen=True, slots=True)
 class _Renaming:
-    """Replaces the names that a project writes by stored ones; ``together`` are those it brings."""
+    """Replaces the names that a project writes in a resource by stored ones.
 
-    project: str
+    ``together`` has the project, namespace and name of everything that is applied with it.
+    ``accepted`` has the references of each project that need not resolve. ``tables`` has the
+    stored names of the tables of those sources, by project and written name.
+    """
+
+    resource: Resource
     names: Names
     together: Collection[tuple[str, str, str]]
+    accepted: Collection[tuple[str, str]]
+    tables: Mapping[tuple[str, str], str]
 
-    def of(self, resource: Resource) -> Resource:
-        """A resource of the project."""
-        if resource.kind in _COMMON:
+    @property
+    def project(self) -> str:
+        """The project of the resource."""
+        return self.resource.project
+
+    def renamed(self) -> Resource:
+        """The resource with stored names."""
+        resource = self.resource
+        if resource.kind in GLOBAL_KINDS:
             return resource
-        name = self._own(_VIEWS.get(resource.kind, resource.kind), resource.name)
+        name = self._own(space_of(resource.kind), resource.name)
         definition = resource.definition
         if definition is None:
-            return replace(resource, name=name, spec=self._spec(resource))
+            return replace(resource, name=name, spec=self._spec(name))
         renamed = self._definition(definition)
         spec = resource.spec if renamed == definition else {"definition": to_data(renamed)}
         return replace(resource, name=name, spec=spec)
@@ -203,59 +270,126 @@ class _Renaming:
     def _own(self, space: str, name: str) -> str:
         return self.names.own(self.project, space, name)
 
+    def _shareable(self, space: str, name: str) -> str:
+        """A table, stream or layer, which a project can share with one that the caller can see."""
+        if stored := self.names.existing(self.project, space, name):
+            return stored
+        return name if self.names.is_visible(space, name) else self._own(space, name)
+
     def _meant(self, space: str, text: str) -> str:
+        """The stored name behind a reference.
+
+        A caller who cannot see all projects gets the same error for a hidden name as for an unused
+        one. Accepting an unused name would tie the resource to the next project that uses it.
+        """
         if (self.project, space, text) in self.together:
             return self._own(space, text)
-        return self.names.meant(space, text, self.project)
+        stored = self.names.meant(space, text, self.project)
+        if self.names.visibility.is_complete or self.names.is_visible(space, stored):
+            return stored
+        if (self.project, text) in self.accepted:
+            return stored
+        if prefix_of(text) == prefix_for(self.project):
+            return self._own(space, text)
+        raise self._unknown(space, text)
 
-    def _spec(self, resource: Resource) -> Mapping[str, Any]:
-        spec = dict(resource.spec)
+    def _unknown(self, space: str, name: str) -> NotFound:
+        return NotFound(
+            f'{self.resource.address} refers to {space} "{name}", which was not found',
+            "Check the name and your access to its project, or apply both together.",
+        )
+
+    def _spec(self, stored_name: str) -> Mapping[str, Any]:
+        resource, spec = self.resource, dict(self.resource.spec)
         for field, space in _REFERENCES.get(resource.kind, {}).items():
             if resource.kind == "Rule" and spec.get("when", DRIFT) != DRIFT:
                 space = "ModelFamily"
             if spec.get(field) and not is_pattern(spec[field]):
                 spec[field] = self._meant(space, spec[field])
         if resource.kind == "Chain":
-            spec["model"] = self._own(MODEL, spec["model"] or resource.name)
+            spec["model"] = self.names.of_chain(self.project, spec["model"] or resource.name)
             spec["parts"] = [
                 {**part, "model": self._meant(MODEL, part["model"])} for part in spec["parts"]
             ]
         if resource.kind == "Deployment":
-            spec["model"] = self._own(MODEL, spec["model"]) if spec["model"] else ""
+            spec["model"] = self._public_name(spec["model"], spec["family"])
             if stand_in := spec["fallback"]["model"]:
                 spec["fallback"] = {**spec["fallback"], "model": self._meant(MODEL, stand_in)}
+        if resource.kind == "Experiment":
+            spec |= self._experiment(spec, stored_name)
+        if spec.get("upstream"):
+            references = map(_split_version, spec["upstream"])
+            spec["upstream"] = [self._meant("ModelFamily", f) + rest for f, rest in references]
         return spec
+
+    def _public_name(self, model: str, family: str) -> str:
+        """The ``model`` of a deployment. It stays empty if the name of the family is available."""
+        stored = self._own(MODEL, model or family)
+        return stored if model or stored != family else ""
+
+    def _experiment(self, spec: Mapping[str, Any], stored_name: str) -> dict[str, Any]:
+        """The fields of an experiment that name its layer and its tables."""
+        fields: dict[str, Any] = {}
+        layer = spec.get("layer") or stored_name
+        if (stored := self._shareable(LAYER, layer)) != layer:
+            fields["layer"] = stored
+        if "metrics" in spec:
+            fields["metrics"] = [self._metric(metric) for metric in spec["metrics"]]
+        return fields
+
+    def _metric(self, metric: Mapping[str, Any]) -> Mapping[str, Any]:
+        table = metric.get("table", "")
+        stored = self.tables.get((self.project, table))
+        stored = stored or self.names.existing(self.project, TABLE, table)
+        return {**metric, "table": stored} if stored else metric
 
     def _definition(self, one: Any) -> Any:
         """A definition with its own name, and those of all that it contains."""
         if isinstance(one, Entity):
-            return replace(one, name=self._own("Entity", one.name))
+            return replace(one, name=self._defined("Entity", one.name))
         if isinstance(one, Source):
             return self._source(one)
         if isinstance(one, FeatureView):
             entity, source = self._definition(one.entity), self._definition(one.source)
-            return replace(one, name=self._own(VIEW, one.name), entity=entity, source=source)
+            return replace(one, name=self._defined(VIEW, one.name), entity=entity, source=source)
         if isinstance(one, ViewRole):
             return replace(one, view=self._definition(one.view))
         if isinstance(one, RequestView):
             reads = (read for expr in one.features.values() for read in read_features(expr))
             names = {read: self._feature(read) for read in reads if ":" in read}
             features = {name: renamed_refs(expr, names) for name, expr in one.features.items()}
-            return replace(one, name=self._own(VIEW, one.name), features=features)
+            return replace(one, name=self._defined(VIEW, one.name), features=features)
         if isinstance(one, FeatureService):
             views = [self._definition(member) for member in one.views]
-            return replace(one, name=self._own("FeatureService", one.name), views=views)
+            return replace(one, name=self._defined("FeatureService", one.name), views=views)
         return self._feature(one)
+
+    def _defined(self, space: str, name: str) -> str:
+        """The stored name of a definition, which may be contained in another one."""
+        stored = self._own(space, name)
+        if self.names.existing(self.project, space, name):
+            return stored
+        is_limited = not self.names.visibility.is_complete
+        if is_limited and (self.project, space, name) not in self.together:
+            # It would hold a name without being a resource, and so clash with later projects.
+            raise self._unknown(space, name)
+        if (prefix_of(name) and stored != name) or (is_limited and "/" in name):
+            raise DefinitionError(
+                f'the name "{name}" is not available in project {self.project}',
+                f'Leave out the prefix: "{short_name(name)}".',
+            )
+        return stored
 
     def _source(self, source: Source) -> Source:
         """Its table and stream are its own, too, if another project has a source of that name."""
         if source.joins:
             source = replace(source, joins=[self._definition(one) for one in source.joins])
-        name = self._own("Source", source.name)
-        if name == source.name:
+        name = self._defined("Source", source.name)
+        rename = self._shareable if name == source.name else self._own
+        stream = source.stream and rename(STREAM, source.stream)
+        table = source.table if source.at else rename(TABLE, source.table)
+        if (name, table, stream) == (source.name, source.table, source.stream):
             return source
-        stream = source.stream and self._own(STREAM, source.stream)
-        table = source.table if source.at else self._own(TABLE, source.table)
         return replace(source, name=name, table=table, stream=stream)
 
     def _feature(self, text: str) -> str:

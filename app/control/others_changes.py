@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from tondo.app.access.roles import Identity
 from tondo.app.control.catalog import Catalog, Delete, Event, Put
 from tondo.app.control.consequences import TableSize
 from tondo.app.control.differences import difference_lines, differences
@@ -26,6 +27,7 @@ def plan_in(
     sizes: Mapping[str, TableSize],
     *,
     is_undo: bool = False,
+    caller: Identity | None = None,
 ) -> Plan:
     """What must change in the catalog so that the ``desired`` resources exist; see ``plan``.
 
@@ -38,6 +40,7 @@ def plan_in(
         whole_projects=frozenset(whole),
         sizes=sizes,
         replaced=catalog.replaced("FeatureView"),
+        caller=caller,
     )
     _refuse_unknown_versions(gallery, planned)
     if is_undo:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from tondo.app.access.roles import Identity, Role
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.chains import check_chains
 from tondo.app.control.consequences import Consequences, TableSize
 from tondo.app.control.definitions import library_of
-from tondo.app.control.dependents import dependents_of
+from tondo.app.control.dependents import dependents_of, needs_of
 from tondo.app.control.limits import check_limits, check_tiers, over
+from tondo.app.control.namespaces import STREAM, TABLE, names_of
 from tondo.app.control.own_monitors import is_own
 from tondo.app.control.policies import (
     check_experiments,
@@ -21,7 +23,9 @@ from tondo.app.control.policies import (
 )
 from tondo.app.control.resources import Resource, Stored
 from tondo.app.control.trials import has_stopped
+from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.errors import DefinitionError
+from tondo.features.library import Library
 
 CREATE, MEANING, TEXT, UNCHANGED, DELETE = "create", "meaning", "text", "unchanged", "delete"
 
@@ -74,12 +78,14 @@ def plan(
     whole_projects: frozenset[str] = frozenset(),
     sizes: Mapping[str, TableSize] | None = None,
     replaced: Sequence[Resource] = (),
+    caller: Identity | None = None,
 ) -> Plan:
     """What must change so that the ``desired`` resources exist.
 
     Resources that a project in ``whole_projects`` no longer has are deleted. ``sizes`` are those of
     the lake's tables, to show how much must be recomputed. ``replaced`` are earlier definitions,
-    which services may pin. Raises DefinitionError if the result is inconsistent.
+    which services may pin. Neither the plan nor its errors name resources that are hidden from the
+    ``caller``. Raises DefinitionError if the result is inconsistent.
     """
     before = {stored.resource.address: stored for stored in current}
     new = {resource.address: resource for resource in desired}
@@ -96,16 +102,14 @@ def plan(
     after = [*kept, *new.values()]
     ended = {stored.resource.address for stored in current if _stays_ended(stored, new)}
     live = [resource for resource in after if resource.address not in ended]
-    _refuse_orphans([stored.resource for stored in deleted.values()], live)
-    library = library_of(after, [*replaced, *(stored.resource for stored in current)])
-    check_fallbacks(after, library)
-    check_chains(after)
-    check_rollouts(after, library)
-    check_experiments(live, library)
     former = [stored.resource for stored in current]
+    visibility = Visibility(caller, former)
+    hidden = {each.address for each in former if not visibility.includes(each)} - new.keys()
+    _refuse_orphans([stored.resource for stored in deleted.values()], live, hidden)
+    library = _check_as_caller(after, ended, [*replaced, *former], hidden)
     check_limits(former, after)
     check_tiers(former, after)
-    consequences = Consequences(after, sizes or {}, library)
+    consequences = Consequences(after, sizes or {}, library, hidden)
     changes, writes = [], list[Put | Delete]()
     for address, resource in new.items():
         stored = before.get(address)
@@ -117,8 +121,78 @@ def plan(
         resource = stored.resource
         changes.append(Change(DELETE, resource.kind, resource.name, resource.fingerprint))
         writes.append(Delete(resource.kind, resource.name, stored.version))
-    warnings = (*consequences.warnings(new), *unstaged(after, new), *over(after))
+    own = [r for r in after if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)]
+    written = [write.resource for write in writes if isinstance(write, Put)]
+    warnings = (
+        *consequences.warnings(new),
+        *unstaged(after, new),
+        *over(own),
+        *_shared_storage(written, [each for each in after if each.address not in hidden]),
+    )
     return Plan(tuple(changes), tuple(writes), warnings)
+
+
+def _check(
+    resources: Sequence[Resource], ended: Collection[str], earlier: Sequence[Resource]
+) -> Library:
+    """The library of the resources. Raises DefinitionError if they are inconsistent."""
+    library = library_of(resources, earlier)
+    check_fallbacks(resources, library)
+    check_chains(resources)
+    check_rollouts(resources, library)
+    check_experiments([each for each in resources if each.address not in ended], library)
+    return library
+
+
+def _check_as_caller(
+    resources: Sequence[Resource],
+    ended: Collection[str],
+    earlier: Sequence[Resource],
+    hidden: Collection[str],
+) -> Library:
+    """Like ``_check``, but an error about a hidden resource does not describe it."""
+    try:
+        return _check(resources, ended, earlier)
+    except DefinitionError:
+        if not hidden:
+            raise
+    _check(_with_dependencies(resources, hidden), ended, earlier)
+    raise DefinitionError(
+        "this change would break a resource in another project that depends on it",
+        "Add the new definition under another name, or ask an operator who uses the old one.",
+    )
+
+
+def _with_dependencies(resources: Sequence[Resource], hidden: Collection[str]) -> list[Resource]:
+    """The resources that are not hidden, and everything that they need."""
+    by_address = {each.address: each for each in resources}
+    kept = by_address.keys() - hidden
+    visible = [by_address[address] for address in kept]
+    deployments = (r for r in resources if r.kind == "Deployment" and r.address in hidden)
+    callers = [each for each in visible if each.kind in ("Chain", "Deployment")]
+    kept |= {each.address for each in deployments if dependents_of(each, callers)}
+    waiting = list(kept)
+    while waiting:
+        needed = (needs_of(by_address[waiting.pop()]) & by_address.keys()) - kept
+        kept |= needed
+        waiting += needed
+    return [each for each in resources if each.address in kept]
+
+
+def _shared_storage(written: Sequence[Resource], resources: Sequence[Resource]) -> Iterator[str]:
+    """Warnings for new or changed sources that use the table or stream of another project."""
+    projects: dict[tuple[str, str], set[str]] = {}
+    for source in (each for each in resources if each.kind == "Source" and each.project):
+        for name in names_of(source):
+            projects.setdefault(name, set()).add(source.project)
+    for source in (each for each in written if each.kind == "Source" and each.project):
+        for space, name in names_of(source):
+            others = sorted(projects[space, name] - {source.project})
+            if space in (TABLE, STREAM) and others:
+                yield (
+                    f"{source.address} shares the {space} {name} with project {', '.join(others)}: "
+                    f"each can read and change the other's rows. Rename the {space} to avoid this."
+                )
 
 
 def _stays_ended(stored: Stored, new: Mapping[str, Resource]) -> bool:
@@ -127,11 +201,14 @@ def _stays_ended(stored: Stored, new: Mapping[str, Resource]) -> bool:
     return has_stopped(stored) and new.get(resource.address, resource).same_meaning(resource)
 
 
-def _refuse_orphans(deleted: Sequence[Resource], after: Sequence[Resource]) -> None:
+def _refuse_orphans(
+    deleted: Sequence[Resource], after: Sequence[Resource], hidden: Collection[str]
+) -> None:
     for resource in deleted:
         if users := dependents_of(resource, after):
             raise DefinitionError(
-                f"{resource.address} is no longer in its project, but {', '.join(users)} needs it",
+                f"{resource.address} is no longer in its project, "
+                f"but {list_dependents(users, hidden)} needs it",
                 "Keep it, or remove what needs it as well.",
             )
 

@@ -30,7 +30,7 @@ def graph_of(index: FeatureIndex, thing: str, is_seen: Callable[[str], bool]) ->
     around = {thing, *index.made_of(thing), *index.readers(thing)}
     if len(around) == 1 or not is_seen(thing):
         raise NotFound(
-            f"there is no {thing!r} that you may see",
+            f'"{thing}" not found',
             "Name a thing as feature/VIEW:FEATURE or column/SOURCE.COLUMN.",
         )
     inputs = _without_groups(index.reads_among(around))

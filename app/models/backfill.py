@@ -62,7 +62,8 @@ def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> B
         hint = f"Run: tondo features materialize {spec.view}"
         raise BadInput(f"Schedule/{schedule} trains no model", hint)
     for run in running:
-        if run.resource.spec["why"].startswith(f"Schedule/{schedule}: "):
+        is_of_family = run.resource.spec["model"] == spec.family  # any caller can set why
+        if is_of_family and run.resource.spec["why"].startswith(f"Schedule/{schedule}: "):
             name = run.resource.name
             hint = f"Wait for its end: tondo runs follow {name}"
             raise Conflict(f"{name}, a run of this schedule, has not ended", hint)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
@@ -20,9 +21,13 @@ from tondo.training.package.answer import PREDICTION, Answer
 from tondo.training.package.contributions import contributions, feature_names
 
 _TOLERANCE = 1e-4
+FamilyFilter = Callable[[str], bool]
+"""Tells whether a caller can see a model family."""
 
 
-def explain(platform: Platform, request: str, part: str = "") -> dict[str, Any]:
+def explain(
+    platform: Platform, request: str, part: str = "", is_visible: FamilyFilter | None = None
+) -> dict[str, Any]:
     """What each feature contributed to the answer of a request.
 
     ``request`` is the ``request_id``, with ``/1`` for the second row of a request, and so on.
@@ -30,7 +35,7 @@ def explain(platform: Platform, request: str, part: str = "") -> dict[str, Any]:
     class, or the first one. The contributions and ``base`` add up to ``total``. Raises NotFound if
     the request is not in the log, and DamagedData if the version gives another answer now.
     """
-    row = logged_row(platform.lake(), request)
+    row = logged_row(platform.lake(), request, is_visible)
     if pa.types.is_list(row[PREDICTION].type):
         raise BadInput("the individual numbers of an embedding have no meaning")
     family, number = row["family"][0].as_py(), row["version"][0].as_py()
@@ -69,11 +74,14 @@ def explain(platform: Platform, request: str, part: str = "") -> dict[str, Any]:
     }
 
 
-def logged_row(lake: Lake, request: str) -> pa.Table:
-    """The one row of the prediction log, see ``explain``. Raises NotFound."""
+def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
+    """The one row of the prediction log, see ``explain``. Raises NotFound.
+
+    Clients choose request ids, so several projects can have the same one.
+    """
     for rows in rows_of_request(lake, request, ANSWERED):
         matches = rows.filter(pc.equal(request_ids(rows), request))
-        if matches.num_rows:
+        if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
             return matches.slice(0, 1)
     raise NotFound(
         f"there is no request {request!r} in the prediction log",

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -16,7 +15,7 @@ from tondo.app.control.resources import DEFINITIONS, of_definition
 from tondo.app.errors import BadInput, NotFound, Usage, usage
 from tondo.app.monitoring import served_check
 from tondo.app.operations.declaring import Advance, NewFile, Scope, operation, sent_file
-from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
+from tondo.app.operations.permissions import Data, hidden_as, of_caller, refuse_without, seen
 from tondo.app.operations.reach import Reach
 from tondo.app.operations.resources import wanted_resources
 from tondo.app.platform.compose import Platform
@@ -310,24 +309,13 @@ def _plan(
     platform: Platform, who: Identity, library: Library, features: str, is_applied: bool = True
 ) -> ServicePlan:
     """The plan of features. Those that the caller may not read do not exist for them."""
-    with _hidden_from(who, features):
+    with hidden_as(who, "Features", features):
         refs = of_caller(platform, who).features_called(features)
         service = service_of(library, refs)
         if is_applied:
             named = () if ":" in refs else (f"FeatureService/{refs}",)
             _check_readable(platform, who, {*named, *needs_of(of_definition(service))})
         return resolve(library, service)
-
-
-@contextmanager
-def _hidden_from(who: Identity, name: str) -> Iterator[None]:
-    """Says the same of what does not exist and of what a caller may not see."""
-    try:
-        yield
-    except NotFound:
-        if who.may(Role.VIEWER, EVERYWHERE):
-            raise
-        raise NotFound(f"there is no {name} that you may see") from None
 
 
 def _check_readable(platform: Platform, who: Identity, addresses: Iterable[str]) -> None:
@@ -353,7 +341,7 @@ def _label(
         return None
     ref = of_caller(platform, who).label_called(request.label)
     source = ref.partition(":")[0]
-    with _hidden_from(who, request.label):
+    with hidden_as(who, "Label", request.label):
         library.source(source)
         if not request.definitions:
             _check_readable(platform, who, {f"Source/{source}"})

@@ -14,7 +14,7 @@ from tondo.app.discovery.graph import addresses_of
 from tondo.app.discovery.index import Filters
 from tondo.app.errors import NotFound
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data, of_caller
+from tondo.app.operations.permissions import Data, not_found, of_caller
 from tondo.app.operations.subjects import homes_in
 from tondo.app.platform.compose import Platform
 from tondo.app.store.statistics import described
@@ -70,7 +70,7 @@ def describe(
     kind = next((name for name in _ABOUT if name in description), "")
     thing = "feature" if kind in ("ref", "view") else kind
     if not kind or not sees(platform, who)(f"{thing}/{description[kind]}"):
-        raise NotFound(f"there is no {of} that you may see")
+        raise not_found("", of)
     return with_own_users(platform, who, described(platform, description))
 
 

@@ -3,64 +3,113 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
 from tondo.app.errors import NotFound
-from tondo.app.operations.subjects import projects_of
+from tondo.app.operations.subjects import families_in, projects_of, subject_of
 from tondo.app.platform.compose import Platform
 from tondo.serving.errors import Forbidden
 
 Data = dict[str, Any]
+ANY_PROJECT = "any project"
+_CHECK_NAME = "Check the name, and that you have access to its project."
+_SUGGESTIONS = re.compile(r"\s*(Did you mean .*\?|Known (?!fields of )[\w ,]*: .*\.)")
 
 
 def refuse_without(identity: Identity, role: Role, project: str) -> None:
     """Raises Forbidden if a caller does not have a role in a project."""
-    if not identity.may(role, project):
-        is_seen = identity.may(Role.VIEWER, project)
-        where = f"project {project}" if is_seen else "a project that you may not see"
-        raise forbidden(identity, role, "all projects" if project == EVERYWHERE else where)
+    if identity.may(role, project):
+        return
+    if project == EVERYWHERE or role is Role.OPERATOR:
+        raise forbidden(identity, role, "all projects")
+    if not identity.may(Role.VIEWER, project):
+        raise no_access(identity, role)
+    current = identity.role_in(project)
+    assert current is not None
+    what = (
+        f"{identity.name} needs the {role.word} role in project {project}, "
+        f"but has the {current.word} role"
+    )
+    if identity.name.startswith(KEY):
+        raise Forbidden(what, f"Ask an operator for a key with the {role.word} role in {project}.")
+    member = f"{identity.name}: {role.word}"
+    raise Forbidden(what, f'Ask an owner of {project} to add "{member}" to its members.')
 
 
 def forbidden(identity: Identity, role: Role, where: str) -> Forbidden:
-    """The error for a caller without a role."""
-    return Forbidden(
-        f"{identity.name} is no {role.word} of {where}",
-        "An owner can add you to the members of the project, an operator can make a key.",
-    )
+    """The error for a caller without a role in "all projects", or in ``ANY_PROJECT``."""
+    if role is Role.OPERATOR:
+        return Forbidden(f"{identity.name} needs the operator role", "Ask an operator to do this.")
+    if where == ANY_PROJECT:
+        what = f"{identity.name} needs the {role.word} role in a project"
+        return Forbidden(what, _how_to_get(identity, role))
+    what = f"{identity.name} needs the {role.word} role in {where}"
+    return Forbidden(what, "Ask an operator to do this.")
 
 
-def of_caller(platform: Platform, who: Identity) -> Platform:
-    """The installation with the names that a caller means: those of the project they work in.
+def no_access(identity: Identity, role: Role) -> Forbidden:
+    """The error for a project that is hidden from the caller. It does not name the project."""
+    what = "this refers to a project that you don't have access to"
+    return Forbidden(what, _how_to_get(identity, role))
 
-    Who has a role in only one project works in that.
+
+def _how_to_get(identity: Identity, role: Role) -> str:
+    if identity.name.startswith(KEY):
+        return f"Ask an operator for a key with the {role.word} role in the project."
+    return f'Ask an owner of the project to add "{identity.name}: {role.word}" to its members.'
+
+
+def not_found(noun: str, name: str) -> NotFound:
+    """The error both for a name that does not exist and for one that is hidden from the caller.
+
+    ``name`` must be what the caller sent, since a stored name can reveal its project.
     """
-    projects = [project for project in who.roles if project != EVERYWHERE]
-    return replace(platform, project=who.project or (projects[0] if len(projects) == 1 else ""))
+    return NotFound(f'{noun} "{name}" not found'.lstrip(), _CHECK_NAME)
 
 
-def seen(identity: Identity, platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
-    """The projects of what a path names. What a caller may not see does not exist for them.
-
-    Raises NotFound.
-    """
-    hidden = NotFound(f"there is no {'/'.join(path.values())} that you may see")
+@contextmanager
+def hidden_as(identity: Identity, noun: str, name: str) -> Iterator[None]:
+    """Replaces any NotFound by ``not_found``, unless the caller can see all projects."""
     try:
-        projects = projects_of(platform, path)
+        yield
     except NotFound:
         if identity.may(Role.VIEWER, EVERYWHERE):
             raise
-        raise hidden from None
-    if not all(identity.may(Role.VIEWER, project) for project in projects):
-        raise hidden
+        raise not_found(noun, name) from None
+
+
+def of_caller(platform: Platform, who: Identity) -> Platform:
+    """The installation as a caller sees it, which resolves names in the caller's project.
+
+    A caller with a role in only one project works in that one.
+    """
+    projects = [project for project in who.roles if project != EVERYWHERE]
+    project = who.project or (projects[0] if len(projects) == 1 else "")
+    return replace(platform, project=project, identity=who)
+
+
+def seen(identity: Identity, platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
+    """The projects of the resources in a path. Raises NotFound if one is missing or hidden."""
+    with hidden_as(identity, *subject_of(path)):
+        projects = projects_of(platform, path)
+        if not all(identity.may(Role.VIEWER, project) for project in projects):
+            raise NotFound("one of these projects is hidden")
     return projects
 
 
+def visible_families(platform: Platform, who: Identity) -> Callable[[str], bool]:
+    """A test of whether a caller can see a model family."""
+    projects = families_in(platform)
+    return lambda family: who.may(Role.VIEWER, projects.get(family, ""))
+
+
 def without_names(text: str) -> str:
-    """A message without suggestions, which may have names from projects of others."""
-    return re.sub(r"\s*(Did you mean .*\?|Known [a-z ]+: .*\.)", "", text)
+    """A message without suggestions, which could include names from other projects."""
+    return _SUGGESTIONS.sub("", text)
 
 
 def visible(rows: Iterable[Data], identity: Identity, project: Callable[[Data], str]) -> list[Data]:

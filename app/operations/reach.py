@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
-from fnmatch import fnmatchcase
 from functools import cached_property
 
 from tondo.app.access.roles import EVERYWHERE, Role
@@ -19,10 +18,11 @@ from tondo.app.control.reads import tables_read
 from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import is_pattern
 from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
+from tondo.app.control.visibility import Visibility
 from tondo.app.operations.subjects import home_of
-from tondo.features.naming import short_name
+from tondo.app.store.prediction_table import family_table
 from tondo.features.sources import DEAD_LETTERS, Source
-from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
 
 Need = tuple[Role, str]
 """A role, and the project in which a change needs it."""
@@ -33,11 +33,16 @@ _OWNED = frozenset({"Chain", "Deployment", "Experiment", "Project", *_ACTING})
 
 @dataclass(frozen=True)
 class Reach:
-    """The resources before and after a change, the families that have versions, and the tables."""
+    """The resources before and after a change, the families that have versions, and the tables.
+
+    ``applied`` are all resources that are or were in the catalog, oldest first. They tell whose
+    data is in a table.
+    """
 
     resources: Collection[Resource]
     families: Collection[str] = field(default=())
     tables: Collection[str] = field(default=())
+    applied: Collection[Resource] = field(default=())
 
     def needs(self, resource: Resource) -> Iterator[Need]:
         """The roles that a change of this resource needs, its own project first."""
@@ -46,6 +51,8 @@ class Reach:
         yield from self.reading(needs_of(resource))
         for table in tables_read(resource):
             yield from ((Role.VIEWER, home) for home in self._readable_in(table))
+            if resource.kind == "Source":  # which can also write to it
+                yield from ((Role.DEVELOPER, home) for home in self._readable_in(table))
         if resource.kind in _ACTING:
             yield from self._acted_on(resource)
         elif resource.kind == "Monitor":
@@ -58,26 +65,35 @@ class Reach:
         elif resource.kind == "Experiment":
             model = ExperimentSpec.model_validate(resource.spec).model
             yield from ((Role.OWNER, home) for home in self._models[model] or {EVERYWHERE})
+            yield from ((Role.OWNER, home) for home in self._in_layer(resource))
         elif resource.kind == "Source":
             yield from ((Role.DEVELOPER, home) for home in self._sharing(resource))
 
     def reading(self, addresses: Iterable[str]) -> Iterator[Need]:
         """The roles that it takes to read resources; what a project shares needs none."""
         for address in addresses:
-            if address in self._homes and not self._is_shared(address):
-                yield Role.VIEWER, self._homes[address]
-
-    def _is_shared(self, address: str) -> bool:
-        """Whether a project lets others read one of its resources."""
-        patterns = self._shared[self._homes[address]]
-        name = short_name(address.partition("/")[2])
-        return any(fnmatchcase(name, pattern) for pattern in patterns)
+            home = self._homes.get(address)
+            if home is not None and not self._sharing_rules.is_shared(
+                home, address.partition("/")[2]
+            ):
+                yield Role.VIEWER, home
 
     def _readable_in(self, table: str) -> set[str]:
-        """The projects whose data is in a table; a table without an owner counts as all of them."""
-        logs = {home for family, home in self._logs.items() if table == table_name(family)}
-        sources = self._tables[f"table {table.removesuffix(DEAD_LETTERS)}"]
-        return sources | logs or ({EVERYWHERE} if table in self.tables else set())
+        """The projects whose data is in a table.
+
+        A table without an owner counts as all of them. So does a name that the platform may give to
+        a table of any project later.
+        """
+        if table.startswith(LOG_PREFIX):
+            names = (table, family_table(table))
+            logs = {home for family, home in self._logs.items() if table_name(family) in names}
+            return logs or {EVERYWHERE}
+        source_table = table.removesuffix(DEAD_LETTERS)
+        place = f"table {source_table}"
+        homes = set(self._tables[place])
+        if source_table in self.tables:
+            homes.add(self._last_owner.get(place, EVERYWHERE))
+        return homes or {EVERYWHERE}
 
     def _acted_on(self, resource: Resource) -> Iterator[Need]:
         """A pattern stays within the project. A name that nobody has yet may become another's."""
@@ -101,18 +117,31 @@ class Reach:
         """The projects of sources on the same table or stream."""
         return {home for place in _places(resource) for home in self._tables[place]}
 
+    def _in_layer(self, experiment: Resource) -> set[str]:
+        """The projects with experiments in the same layer, which compete for its traffic."""
+        return self._layers[experiment.spec.get("layer") or experiment.name]
+
+    @cached_property
+    def _layers(self) -> defaultdict[str, set[str]]:
+        projects = defaultdict[str, set[str]](set)
+        for each in self.resources:
+            if each.kind == "Experiment":
+                projects[each.spec.get("layer") or each.name].add(each.project)
+        return projects
+
     @cached_property
     def _homes(self) -> dict[str, str]:
         return {each.address: home_of(each, {}) for each in self.resources}
 
     @cached_property
-    def _shared(self) -> defaultdict[str, Collection[str]]:
-        patterns = (
-            (each.name, each.spec.get("shared", ()))
-            for each in self.resources
-            if each.kind == "Project"
-        )
-        return defaultdict(tuple, patterns)
+    def _sharing_rules(self) -> Visibility:
+        return Visibility(None, self.resources)
+
+    @cached_property
+    def _last_owner(self) -> dict[str, str]:
+        """The project of the latest source on each table and stream."""
+        sources = (each for each in self.applied if each.kind == "Source")
+        return {place: each.project for each in sources for place in _places(each)}
 
     @cached_property
     def _logs(self) -> dict[str, str]:

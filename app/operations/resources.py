@@ -9,13 +9,17 @@ from typing import Annotated, Any
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.control.dependents import dependents_of
 from tondo.app.control.documents import document_of
 from tondo.app.control.history import history_of
-from tondo.app.control.kinds import kind_of
+from tondo.app.control.kinds import KINDS, kind_of
 from tondo.app.control.names import with_own_names
+from tondo.app.control.namespaces import GLOBAL_KINDS
 from tondo.app.control.reads import addresses_read, is_within
 from tondo.app.control.resources import DEFINITIONS, Resource, Stored, read_document
-from tondo.app.errors import BadInput
+from tondo.app.control.trials import has_stopped
+from tondo.app.control.visibility import Visibility, list_dependents
+from tondo.app.errors import BadInput, Conflict
 from tondo.app.models.runs import document
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, refuse_without, visible, without_names
@@ -116,6 +120,7 @@ def delete(platform: Platform, who: Identity, kind: str, name: str) -> Data:
     with platform.catalog() as catalog:
         resource = catalog.get(kind_of(kind), name).resource
     refuse_without(who, role_for(resource.kind), home_of(resource, families_in(platform)))
+    _refuse_hidden_dependents(platform, who, resource)
     with control(platform, _WHO) as commands:
         about = {"kind": resource.kind, "name": name, "actor": whoami()}
         commands.ask("delete", about)
@@ -125,7 +130,10 @@ def delete(platform: Platform, who: Identity, kind: str, name: str) -> Data:
 @operation("POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER)
 def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoing) -> Data:
     """Brings back the earlier spec of a resource, as a new generation."""
-    with undoing(platform, kind_of(kind), name, request.to, _WHO) as (generation, change):
+    with undoing(_as_caller(platform, who), kind_of(kind), name, request.to, _WHO) as (
+        generation,
+        change,
+    ):
         _refuse_changes(platform, who, change)
         about = {"generation": generation, "fields": change.fields()}
         only_shown = request.dry_run or change.is_empty
@@ -136,20 +144,22 @@ def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoi
 @operation("POST", "/plan", Role.VIEWER, Scope.CHOSEN, changes=False)
 def plan(platform: Platform, who: Identity, wanted: Wanted) -> Data:
     """What applying resources would change, and the consequences."""
-    return _for(who, plan_resources(platform, _read(platform, who, wanted), wanted.whole))
+    resources = _read(platform, who, wanted)
+    return _for(who, plan_resources(_as_caller(platform, who), resources, wanted.whole))
 
 
 @operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
 def diff(platform: Platform, who: Identity, wanted: Wanted) -> Data:
     """What applying resources would change, field by field."""
-    return _for(who, diff_resources(platform, _read(platform, who, wanted), wanted.whole))
+    resources = _read(platform, who, wanted)
+    return _for(who, diff_resources(_as_caller(platform, who), resources, wanted.whole))
 
 
 @operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
 def apply(platform: Platform, who: Identity, wanted: Application) -> Data:
     """Applies resources, all or none."""
     resources = _read(platform, who, wanted)
-    with changing(platform, resources, wanted.whole, _WHO) as change:
+    with changing(_as_caller(platform, who), resources, wanted.whole, _WHO) as change:
         _refuse_changes(platform, who, change)
         if change.is_empty:
             return _for(who, change.planned)
@@ -187,18 +197,56 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
     ]
     current = _current(platform)
     placed = [replace(each, project=home_of(each, {})) for each in resources]
-    named = []
-    for resource in with_own_names(placed, current.values()):
+    for project in {each.project for each in placed}:
+        refuse_without(who, Role.VIEWER, project)
+    former, named = _former(platform, who), []
+    for resource in with_own_names(placed, current.values(), who, former):
         known = current.get(resource.address)
         named.append(replace(resource, origin=known.origin if known else ""))
         if known is not None:
             refuse_without(who, Role.VIEWER, home_of(known, {}))
     _refuse_addresses(platform, who, named)
-    reach = Reach([*current.values(), *named], tables=platform.tables())
-    for role, project in {need for each in named for need in reach.needs(each)}:
-        if project != EVERYWHERE or role is Role.VIEWER:
-            refuse_without(who, Role.VIEWER, project)
+    applied = [*former, *current.values()]
+    reach = Reach([*current.values(), *named], tables=platform.tables(), applied=applied)
+    for resource in named:
+        for role, project in reach.needs(resource):
+            is_read = project != EVERYWHERE or role is Role.VIEWER
+            if is_read and not who.may(Role.VIEWER, project):
+                raise Forbidden(
+                    f"{resource.address} refers to a table or resource outside of your projects",
+                    "Check its tables and references, or ask an operator to apply it.",
+                )
     return named
+
+
+def _as_caller(platform: Platform, who: Identity) -> Platform:
+    """The installation, whose plans then leave out what is hidden from the caller."""
+    return replace(platform, identity=who)
+
+
+def _former(platform: Platform, who: Identity) -> list[Resource]:
+    """Deleted and replaced resources, whose names only developers of their projects may reuse."""
+    if who.may(Role.OWNER, EVERYWHERE):
+        return []
+    with platform.catalog() as catalog:
+        kinds = (kind for kind in KINDS if kind not in GLOBAL_KINDS)
+        return [resource for kind in kinds for resource in catalog.replaced(kind)]
+
+
+def _refuse_hidden_dependents(platform: Platform, who: Identity, resource: Resource) -> None:
+    """Raises Conflict if a hidden resource needs this one; the control plane would name it."""
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return
+    with platform.catalog() as catalog:
+        others = [stored.resource for stored in catalog.list() if not has_stopped(stored)]
+    visibility = Visibility(who, others)
+    hidden = {each.address for each in others if not visibility.includes(each)}
+    dependents = dependents_of(resource, others)
+    if hidden.intersection(dependents):
+        raise Conflict(
+            f"{resource.address} is needed by {list_dependents(dependents, hidden)}",
+            "Ask an operator which project uses it.",
+        )
 
 
 def _refuse_addresses(platform: Platform, who: Identity, resources: Sequence[Resource]) -> None:
@@ -244,7 +292,10 @@ def _refuse_changes(platform: Platform, who: Identity, change: PlannedChange) ->
     resources = {resource.address: resource for resource in change.resources}
     with platform.gallery() as gallery:
         families = gallery.families()
-    reach = Reach([*current.values(), *change.resources], families, platform.tables())
+    former = _former(platform, who)
+    applied = [*former, *current.values()]
+    reach = Reach([*current.values(), *change.resources], families, platform.tables(), applied)
+    last_owner = {each.address: each.project for each in former}
     for each in change.planned["changes"]:
         address = f"{each['kind']}/{each['name']}"
         if each["action"] == "unchanged":
@@ -252,7 +303,8 @@ def _refuse_changes(platform: Platform, who: Identity, change: PlannedChange) ->
         if address in current:
             refuse_without(who, role_for(each["kind"]), home_of(current[address], {}))
         elif each["kind"] == "ModelFamily" and each["name"] in families:
-            refuse_without(who, Role.OWNER, EVERYWHERE)  # its versions have no known owner
+            # It adopts the versions that are registered under this name.
+            refuse_without(who, Role.OWNER, last_owner.get(address, EVERYWHERE))
         for role, project in reach.needs(resources[address]) if address in resources else ():
             refuse_without(who, role, project)
 

@@ -20,6 +20,15 @@ def projects_of(platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
     return frozenset(SUBJECTS[name](platform, path) for name in path if name in SUBJECTS)
 
 
+def subject_of(path: Mapping[str, str]) -> tuple[str, str]:
+    """The kind and the name of what a path refers to, for error messages."""
+    if "kind" in path:
+        return kind_of(path["kind"]), path["name"]
+    arguments = [name for name in path if name in SUBJECTS]
+    nouns = (_NOUNS.get(name, name.capitalize()) for name in arguments)
+    return next(nouns, ""), '" or "'.join(dict.fromkeys(path[name] for name in arguments))
+
+
 def families_in(platform: Platform) -> Mapping[str, str]:
     """The project of each model family."""
     with platform.catalog() as catalog:
@@ -108,6 +117,8 @@ _KINDS: Mapping[str, str] = {
     "view": VIEW,
 }
 """What the arguments of paths name, if it belongs to a project."""
+
+_NOUNS = {"family": "Model", "other": "Model", "reference": "Model", "service": "Feature service"}
 
 SUBJECTS: Mapping[str, Subject] = {
     "deployment": _of("Deployment", "deployment"),

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tondo.app.access.keys import KeyFile
+from tondo.app.access.roles import Identity
 from tondo.app.control.catalog import Catalog, Put
 from tondo.app.control.consequences import TableSize
 from tondo.app.control.definitions import library_of, views_in
@@ -79,12 +80,14 @@ class Platform:
 
     Names are meant as the ``project`` writes them, if there is one; ``*`` means the stored ones.
     ``config`` is the file that some of the settings are from, if it is known.
+    With an ``identity``, names resolve only to resources that this caller can see.
     """
 
     settings: Settings
     clock: Clock = field(default_factory=SystemClock)
     project: str = ""
     config: str = ""
+    identity: Identity | None = None
 
     @property
     def home(self) -> Home:
@@ -361,7 +364,7 @@ class Platform:
         """The names that projects have for these."""
         kinds = dict.fromkeys(kind for space in spaces for kind in kinds_of(space))
         with self.catalog() as catalog:
-            return Names(catalog.resources(*kinds))
+            return Names(catalog.resources(*kinds, "Project"), self.identity)
 
     def called(self, space: str, text: str) -> str:
         """The stored name of a view or another resource that somebody has named."""

@@ -15,6 +15,7 @@ from tondo.app.control.names import with_own_names
 from tondo.app.control.others_changes import plan_in
 from tondo.app.control.resources import Resource
 from tondo.app.control.service import apply_arguments
+from tondo.app.control.visibility import Visibility
 from tondo.app.errors import Conflict
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
@@ -74,6 +75,10 @@ class PlannedChange:
             source = resource.definition
             if isinstance(source, Source) and source.schema is not None:
                 self.platform.widen_table(source)
+        if _is_limited(self.platform):
+            # The control plane's own account names resources that are hidden from this caller.
+            changes = _with_consequences(done["changes"], self.planned["changes"])
+            return {**done, "changes": changes, "warnings": self.planned["warnings"]}
         warnings = dict.fromkeys([*self.planned["warnings"], *done["warnings"]])
         return {**done, "warnings": list(warnings)}
 
@@ -83,7 +88,7 @@ class PlannedChange:
         Otherwise one of two teams that begin with the same template at the same time would fail.
         """
         with self.platform.catalog() as catalog:
-            named = with_own_names(self.resources, catalog.resources())
+            named = with_own_names(self.resources, catalog.resources(), self.platform.identity)
         if {each.address for each in named} == {each.address for each in self.resources}:
             return None
         arguments = {**self.arguments, **apply_arguments(named, self.arguments["whole"])}
@@ -124,8 +129,23 @@ def undoing(
 def _change(
     platform: Platform, commands: Control, resources: Sequence[Resource], arguments: Data
 ) -> PlannedChange:
-    planned = _with_references(platform, resources, commands.ask("plan", arguments))
+    if _is_limited(platform):  # the control plane does not know what is hidden from the caller
+        is_undo = arguments.get("is_undo", False)
+        planned, _ = _planned(platform, resources, arguments["whole"], is_undo=is_undo)
+    else:
+        planned = _with_references(platform, resources, commands.ask("plan", arguments))
     return PlannedChange(platform, commands, arguments, resources, planned)
+
+
+def _is_limited(platform: Platform) -> bool:
+    """Whether some projects are hidden from the caller."""
+    return not Visibility(platform.identity, ()).is_complete
+
+
+def _with_consequences(changes: Sequence[Data], planned: Sequence[Data]) -> list[Data]:
+    """The changes that were made, with the consequences that the plan showed for them."""
+    shown = {(each["kind"], each["name"]): each["consequences"] for each in planned}
+    return [{**c, "consequences": shown.get((c["kind"], c["name"]), [])} for c in changes]
 
 
 def _with_references(platform: Platform, resources: Sequence[Resource], planned: Data) -> Data:
@@ -146,12 +166,17 @@ def diff_resources(platform: Platform, resources: Sequence[Resource], whole: Seq
 
 
 def _planned(
-    platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
+    platform: Platform,
+    resources: Sequence[Resource],
+    whole: Sequence[str],
+    *,
+    is_undo: bool = False,
 ) -> tuple[Data, Sequence[Resource]]:
     """The plan for the resources, and the applied ones."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
         position = catalog.position()
-        planned = plan_in(catalog, gallery, resources, whole, platform.table_sizes())
+        sizes, caller = platform.table_sizes(), platform.identity
+        planned = plan_in(catalog, gallery, resources, whole, sizes, is_undo=is_undo, caller=caller)
         current = [stored.resource for stored in catalog.list()]
     data = {**planned.data(), "position": position}
     return _with_references(platform, resources, data), current

@@ -95,8 +95,8 @@ def test_an_agent_has_the_rights_of_its_key(url: str) -> None:
         ("models_list", {}),
         ("features_describe", {"of": "spendin"}),
     )
-    assert "is no owner" in refused
-    assert "that you may see" in hidden
+    assert "needs the owner role" in refused
+    assert 'Model "garden.weeds" not found' in hidden
     assert "famly" in wrong
     assert "there is no tool" in unknown
     assert "spending" not in near, "a hint could name what others have"

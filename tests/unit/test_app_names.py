@@ -104,7 +104,7 @@ def test_a_key_reads_the_features_of_its_team_and_what_others_share(
         "returning__returns_30d",
     }
     for hidden in ("ann/returning:*", "ann/basket:items", "ann/return_risk", "ann/nothing:*"):
-        with pytest.raises(NotFound, match=f"there is no {re.escape(hidden)} that you may see"):
+        with pytest.raises(NotFound, match=f'"{re.escape(hidden)}" not found'):
             read("bob", hidden)
 
 

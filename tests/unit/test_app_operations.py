@@ -161,6 +161,6 @@ def test_rows_go_only_into_tables_of_applied_sources(applied: Path) -> None:
     platform, who = open_platform(), Identity("key:s", {"shop": Role.OWNER, "garden": Role.VIEWER})
     source = __import__("tondo").open().resource("Source", "payments")
     request = {"rows": ["paid.csv"], "definitions": [source]}
-    with pytest.raises(Forbidden, match="is no operator"):
+    with pytest.raises(Forbidden, match="needs the operator role"):
         data.ingest.call(platform, who, source="payments", request=request, advance=print)
     assert "lake.payments" not in {table["table"] for table in __import__("tondo").open().tables()}

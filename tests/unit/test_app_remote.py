@@ -104,7 +104,7 @@ def test_errors_arrive_as_they_were_raised(
     with pytest.raises(BadInput, match="needs a reason"):
         remote.rollout("fraud", "pause")
     owner = platform.keys().create("owner", role="owner", projects=["shop"])
-    with pytest.raises(TondoError, match="is no viewer of all projects"):
+    with pytest.raises(TondoError, match="needs the viewer role in all projects"):
         python_api.connect(url, owner).status()
     with pytest.raises(TondoError, match="does not answer"):
         python_api.connect("http://127.0.0.1:9", "key").status()
@@ -132,10 +132,10 @@ def test_data_goes_there_and_comes_back(
         remote.join([{"event_time": later}], "spending:*")
     viewer = python_api.connect(url, platform.keys().create("v", role="viewer", projects=["shop"]))
     assert viewer.join(rows, "spending:*").num_rows == 2
-    with pytest.raises(TondoError, match="is no developer of project shop"):
+    with pytest.raises(TondoError, match="needs the developer role in project shop"):
         viewer.ingest("payments", tmp_path / "paid.csv")
     stranger = platform.keys().create("s", role="owner", projects=["garden"])
-    with pytest.raises(NotFound, match=r"there is no spending:\* that you may see"):
+    with pytest.raises(NotFound, match=r'"spending:\*" not found'):
         python_api.connect(url, stranger).join(rows, "spending:*")
 
 
@@ -220,7 +220,7 @@ def test_the_code_of_a_model_is_sent(
     assert (request.run_id, request.settings) == (run, {"max_depth": "3"})
     assert model_file(platform, "shop.fraud", request.project).read_text() == MODEL
     assert not list(platform.home.training.rglob(".env"))
-    with pytest.raises(TondoError, match="is no owner of project shop"):
+    with pytest.raises(TondoError, match="needs the owner role in project shop"):
         developer.train("shop.fraud", project=shop)
     monkeypatch.chdir(shop.parent)
     with platform.gallery_writer("a test") as gallery:

@@ -1,0 +1,42 @@
+"""Which resources a caller can see: those of their projects, and those that others share."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Sequence
+from fnmatch import fnmatchcase
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.control.resources import Resource
+from tondo.features.naming import short_name
+
+
+class Visibility:
+    """Filters resources for a caller. Without a caller, everything is visible."""
+
+    def __init__(self, caller: Identity | None, resources: Iterable[Resource]) -> None:
+        self._caller = caller
+        self.is_complete = caller is None or caller.may(Role.VIEWER, EVERYWHERE)
+        projects = (each for each in resources if each.kind == "Project")
+        self._shared = {each.name: each.spec.get("shared", ()) for each in projects}
+
+    def has_role(self, role: Role, project: str) -> bool:
+        """Whether the caller has this role or a higher one in a project."""
+        return self._caller is None or self._caller.may(role, project)
+
+    def includes(self, resource: Resource) -> bool:
+        """Whether the caller may know that a resource exists."""
+        if self.is_complete or self.has_role(Role.VIEWER, resource.project):
+            return True
+        return self.is_shared(resource.project, resource.name)
+
+    def is_shared(self, project: str, name: str) -> bool:
+        """Whether a project lets everyone read its resource with this name."""
+        patterns = self._shared.get(project, ())
+        return any(fnmatchcase(short_name(name), pattern) for pattern in patterns)
+
+
+def list_dependents(addresses: Sequence[str], hidden: Collection[str]) -> str:
+    """The addresses as text, with one phrase in place of all hidden ones."""
+    shown = [address for address in addresses if address not in hidden]
+    rest = ["a resource in another project"] if len(shown) < len(addresses) else []
+    return ", ".join([*shown, *rest])

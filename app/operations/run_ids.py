@@ -1,0 +1,28 @@
+"""Keeps the run ids that callers choose apart from those of other projects."""
+
+from __future__ import annotations
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.errors import Conflict
+from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.platform.compose import Platform
+
+
+def own_run_id(platform: Platform, who: Identity, family: str, requested: str) -> str:
+    """The id for a new run of a family; "" stays "". Raises Conflict if it is in use.
+
+    An id gets the family as a prefix if another project has it, or if it looks like an id of
+    another project's model: schedules and rules find their runs by the start of the id.
+    """
+    if not requested:
+        return ""
+    families = families_in(platform)
+    projects = {home for name, home in families.items() if f"{requested}-".startswith(f"{name}-")}
+    with platform.catalog() as catalog:
+        if (run := catalog.find("Run", requested)) is not None:
+            projects.add(home_of(run.resource, families))
+        is_foreign = not all(who.may(Role.DEVELOPER, project) for project in projects)
+        run_id = f"{family}-{requested}" if is_foreign else requested
+        if catalog.find("Run", run_id) is not None:
+            raise Conflict(f"there is a run {run_id} already", "Choose another id.")
+    return run_id
