@@ -1,0 +1,55 @@
+"""Adapts hints to the role of their reader, who should not be sent to a command that refuses."""
+
+from __future__ import annotations
+
+import re
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+
+ASK_OPERATOR = "Ask an operator of the platform to fix this."
+_COMMANDS = {
+    Role.OPERATOR: (
+        "up|down|restart|backup|restore|transfer|mlflow|alerts test|audit verify|metrics export"
+        "|features (?:erase|snapshot)|lake (?:maintain|publish)|models prune"
+        "|llm (?:init|start|stop|keys (?:create|revoke))"
+    ),
+    Role.OWNER: (
+        "keys|llm keys|alerts silence|models promote|experiment (?:adapt|decide)"
+        "|rollout (?:pause|resume|promote|abort|undo)|train \\S+ --promote"
+    ),
+    Role.DEVELOPER: "apply|undo|delete|train|tune|features (?:ingest|materialize)",
+}
+"""The commands that need more than a viewer, the highest role first."""
+_PATTERNS = {role: re.compile(rf"\btondo (?:{names})\b") for role, names in _COMMANDS.items()}
+_SENTENCE_END = re.compile(r"(?<=\.) (?=[A-Z`])")
+
+
+def role_needed(text: str) -> Role:
+    """The lowest role that may run all the commands that a text names."""
+    if "TONDO_HOME" in text:
+        return Role.OPERATOR
+    return next((role for role, names in _PATTERNS.items() if names.search(text)), Role.VIEWER)
+
+
+def can_follow(who: Identity, text: str, project: str = "") -> bool:
+    """Whether a caller may run the commands in a text, in ``project`` or else in any project."""
+    role = role_needed(text)
+    if role is Role.OPERATOR:
+        return who.may(role, EVERYWHERE)
+    return role is Role.VIEWER or (who.may(role, project) if project else who.may_somewhere(role))
+
+
+def hint_for(who: Identity, hint: str, project: str = "") -> str:
+    """The hint, saying whom to ask for what the caller may not do in ``project``.
+
+    Steps for operators are left out. Those for other members stay, so that they can be passed on.
+    """
+    if can_follow(who, hint, project):
+        return hint
+    sentences = _SENTENCE_END.split(hint)
+    kept = [each for each in sentences if role_needed(each) is not Role.OPERATOR]
+    text = " ".join(kept)
+    if not can_follow(who, text, project):
+        member = "an owner" if role_needed(text) is Role.OWNER else "a developer"
+        text = f"Ask {member} of the project to do this. {text}"
+    return text if kept == sentences else f"{ASK_OPERATOR} {text}".strip()

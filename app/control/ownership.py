@@ -1,0 +1,95 @@
+"""Finds the project that a name belongs to, now or at an earlier time.
+
+A *subject* is the address of a resource (``Deployment/fraud``), or a name that clients use:
+``models/NAME``, ``features/NAME``, ``sources/NAME`` or ``streams/NAME``.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from math import inf
+from typing import NamedTuple
+
+from tondo.app.control.catalog import Catalog, Event
+from tondo.app.control.resources import Resource
+
+SERVED_KINDS = ("Chain", "Deployment", "FeatureService", "Source")
+"""The kinds of resources that clients call by name."""
+_CHANGES = ("create", "update", "delete")
+
+
+def served_subjects(resource: Resource) -> Iterator[str]:
+    """The names under which clients reach a resource."""
+    if resource.kind == "Deployment":
+        yield f"models/{resource.spec.get('model') or resource.spec['family']}"
+    elif resource.kind == "Chain":
+        yield f"models/{resource.spec['model'] or resource.name}"
+    elif resource.kind == "FeatureService":
+        yield f"features/{resource.name}"
+    elif resource.kind == "Source":
+        yield f"sources/{resource.name}"
+        if stream := resource.spec["definition"].get("stream"):
+            yield f"streams/{stream}"
+
+
+def projects_by_subject(resources: Iterable[Resource]) -> dict[str, str]:
+    """The project of each name that clients use. A name that several projects use has none."""
+    projects = defaultdict[str, set[str]](set)
+    for resource in resources:
+        for subject in served_subjects(resource):
+            projects[subject].add(resource.project)
+    return {subject: owners.pop() for subject, owners in projects.items() if len(owners) == 1}
+
+
+class _Period(NamedTuple):
+    """The time (UTC µs, both ends included) in which a project had a resource."""
+
+    start: float
+    end: float
+    project: str
+
+
+class OwnershipHistory:
+    """The projects of subjects at any time since ``since`` (UTC µs).
+
+    A name that one project gives up can be taken by another, which must not inherit the log lines
+    and audit entries of the first.
+    """
+
+    def __init__(self, catalog: Catalog, since: int = 0) -> None:
+        current = {stored.resource.address: stored.resource for stored in catalog.list()}
+        changes = defaultdict[str, list[Event]](list)
+        for event in catalog.events(since=since):
+            if event.action in _CHANGES:
+                changes[f"{event.kind}/{event.name}"].append(event)
+        self._periods = defaultdict[str, list[_Period]](list)
+        for address in current.keys() | changes.keys():
+            for resource, period in _periods(current.get(address), changes[address]):
+                for subject in (address, *served_subjects(resource)):
+                    self._periods[subject].append(period)
+
+    def project_at(self, subject: str, at: int) -> str:
+        """The project that had a subject at a time; "" if none had it, or several did."""
+        periods = self._periods.get(subject, ())
+        projects = {period.project for period in periods if period.start <= at <= period.end}
+        return projects.pop() if len(projects) == 1 else ""
+
+
+def _periods(
+    resource: Resource | None, changes: Sequence[Event]
+) -> Iterator[tuple[Resource, _Period]]:
+    """Each generation of a resource with its period, from the current one backwards."""
+    end = inf
+    for event in reversed(changes):
+        if resource is not None and event.action != "delete":
+            project = _project(resource, event.data.get("project", resource.project))
+            yield resource, _Period(event.at, end, project)
+        end = event.at
+        resource = None if event.action == "create" else event.was or resource
+    if resource is not None:
+        yield resource, _Period(0, end, _project(resource, resource.project))
+
+
+def _project(resource: Resource, recorded: str) -> str:
+    return resource.name if resource.kind == "Project" else recorded
