@@ -18,9 +18,10 @@ from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.clock import Clock
 from tondo.features.naming import did_you_mean
 from tondo.serving.web.access import KINDS
+from tondo.serving.web.project_keys import project_of_key, stored_patterns
 
 OPERATOR = "operator"
-_NAME = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")
+_NAME = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
 _PREFIX = "tondo_"
 _CONTROL = "control"
 """What a key for the control API is limited to; no path of other services matches it."""
@@ -32,6 +33,7 @@ class Key:
 
     ``only`` has the patterns that it is limited to (``models/fraud*``); none for everything. With
     a ``role`` it is for the control API instead, in these ``projects`` or, without any, in all.
+    A key named ``PROJECT/NAME`` belongs to that project, and reaches nothing outside it.
     """
 
     name: str
@@ -41,6 +43,11 @@ class Key:
     expires_at: int | None = None
     role: str = ""
     projects: tuple[str, ...] = ()
+
+    @property
+    def project(self) -> str:
+        """The project whose owners manage this key; "" for a key of the operators."""
+        return project_of_key(self.name)
 
     @property
     def identity(self) -> Identity:
@@ -90,7 +97,7 @@ class KeyFile:
         _check(name, only, role, projects)
         text, now = _PREFIX + secrets.token_urlsafe(32), self.clock.now()
         expires_at = None if length is None else now + length
-        allowed = tuple(only) or ((_CONTROL,) if role else ())
+        allowed = stored_patterns(name, only) or ((_CONTROL,) if role else ())
         key = Key(name, _digest(text), now, allowed, expires_at, role, tuple(projects))
         with locked(self.path.with_suffix(".lock")):
             keys = self.list()
@@ -108,8 +115,9 @@ class KeyFile:
             keys = self.list()
             left = tuple(key for key in keys if key.name != name)
             if len(left) == len(keys):
-                hint = did_you_mean(name, [key.name for key in keys], "keys")
-                raise NotFound(f"there is no key {name!r}", hint)
+                project = project_of_key(name)  # its owners must not learn of other keys
+                names = [key.name for key in keys if project in ("", key.project)]
+                raise NotFound(f"there is no key {name!r}", did_you_mean(name, names, "keys"))
             self._write(left)
 
     def find(self, text: str) -> Key | None:
@@ -175,6 +183,12 @@ def _check(name: str, only: Sequence[str], role: str, projects: Sequence[str]) -
         raise BadInput("operators act in all projects", "Leave out --project, or choose owner.")
     if projects and not role:
         raise BadInput("a key for projects needs a role", f"Choose one of {', '.join(ROLES)}.")
+    project = project_of_key(name)
+    if project and (list(projects) != [project] if role else not only):
+        raise BadInput(
+            f"the key {name} must be limited to project {project}",
+            f"Give it --only, or --role with --project {project}.",
+        )
 
 
 def _digest(text: str) -> str:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from typing import Any
 
 from tondo.app.control.service import KEY
-from tondo.app.errors import TondoError
 from tondo.app.platform.change_record import on_record
-from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
+from tondo.serving.web.project_keys import written_patterns
 
 
 def create_key(
@@ -24,7 +22,7 @@ def create_key(
 ) -> str:
     """Creates an API key and returns its text, which is not stored; see ``KeyFile.create``."""
     what = f"{role} of {', '.join(projects) or 'all projects'}" if role else ", ".join(only)
-    with _on_record(platform, name, "grant", what):
+    with on_record(platform, KEY, name, "grant", what):
         return platform.keys().create(name, only, length, role, projects)
 
 
@@ -34,8 +32,9 @@ def active_keys(platform: Platform) -> list[dict[str, Any]]:
         {
             "name": key.name,
             "sha256": key.sha256,
+            **({"project": key.project} if key.project else {}),
             "createdAt": written(key.created_at),
-            **({"only": list(key.only)} if key.only else {}),
+            **({"only": list(written_patterns(key.only))} if key.only else {}),
             **({"role": key.role} if key.role else {}),
             **({"projects": list(key.projects)} if key.projects else {}),
             **({"expiresAt": written(key.expires_at)} if key.expires_at else {}),
@@ -46,19 +45,5 @@ def active_keys(platform: Platform) -> list[dict[str, Any]]:
 
 def revoke_key(platform: Platform, name: str) -> None:
     """Revokes an API key; see ``KeyFile.revoke``."""
-    with _on_record(platform, name, "revoke"):
+    with on_record(platform, KEY, name, "revoke"):
         platform.keys().revoke(name)
-
-
-@contextmanager
-def _on_record(platform: Platform, name: str, action: str, what: str = "") -> Iterator[None]:
-    """Puts a change on record first: in the catalog, which people watch, if that is free."""
-    note = {"kind": KEY, "name": name, "action": action, "what": what, "actor": whoami()}
-    try:
-        with control(platform, "tondo keys") as commands:
-            commands.ask("note", note)
-    except TondoError:
-        with on_record(platform, KEY, name, action, what):
-            yield
-        return
-    yield

@@ -6,18 +6,23 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import Role
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.control.service import KEY
 from tondo.app.gateway.home import LlmHome
 from tondo.app.lifecycle.api_keys import active_keys
 from tondo.app.lifecycle.api_keys import create_key as make_key
 from tondo.app.lifecycle.api_keys import revoke_key as revoke
 from tondo.app.lifecycle.audit import changes as decisions
 from tondo.app.lifecycle.audit import verify
-from tondo.app.operations.declaring import operation
+from tondo.app.operations import key_owners
+from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.own_audit import own_entries
 from tondo.app.operations.permissions import Data
+from tondo.app.operations.subjects import SLASH
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration
 from tondo.genai_gateway.records import audit as gateway_audit
+from tondo.serving.web.project_keys import project_of_key
 
 
 class NewKey(BaseModel):
@@ -32,10 +37,19 @@ class NewKey(BaseModel):
     projects: list[str] = []
 
 
-@operation("GET", "/audit", Role.OPERATOR)
-def audit(platform: Platform, of: str = "", actor: str = "", since: str = "") -> list[Data]:
-    """Who changed which resource or model version, oldest first."""
-    return decisions(platform, of, actor, since)
+@operation("GET", "/audit", Role.VIEWER, Scope.CHOSEN)
+def audit(
+    platform: Platform, who: Identity, of: str = "", actor: str = "", since: str = ""
+) -> list[Data]:
+    """Who changed which resource or model version, oldest first.
+
+    Members get the entries about their projects.
+    """
+    kind, _, name = of.partition("/")
+    project = key_owners.default_project(who)
+    if project and name and "/" not in name and kind.lower().removesuffix("s") == KEY.lower():
+        of = f"{KEY}/{project}/{name}"
+    return own_entries(platform, who, decisions(platform, of, actor, since))
 
 
 @operation("GET", "/audit/verification", Role.OPERATOR)
@@ -44,24 +58,41 @@ def verify_audit(platform: Platform) -> list[Data]:
     return _audit_logs(platform)
 
 
-@operation("GET", "/keys", Role.OPERATOR)
-def list_keys(platform: Platform) -> list[Data]:
-    """The active API keys, without their texts."""
-    return active_keys(platform)
+@operation("GET", "/keys", Role.OWNER, Scope.CHOSEN)
+def list_keys(platform: Platform, who: Identity) -> list[Data]:
+    """The active API keys, without their texts. Owners get the keys of their projects."""
+    keys = active_keys(platform)
+    if who.may(Role.OPERATOR, EVERYWHERE):
+        return keys
+    prefix = f"{key_owners.default_project(who)}/"
+    return [
+        {**key, "name": key["name"].removeprefix(prefix)}
+        for key in keys
+        if "project" in key and who.may(Role.OWNER, key["project"])
+    ]
 
 
-@operation("POST", "/keys", Role.OPERATOR)
-def create_key(platform: Platform, request: NewKey) -> Data:
-    """Makes an API key; its text is shown only once."""
+@operation("POST", "/keys", Role.OWNER, Scope.CHOSEN)
+def create_key(platform: Platform, who: Identity, request: NewKey) -> Data:
+    """Makes an API key; its text is shown only once.
+
+    An owner's key belongs to their project, and reaches nothing outside it.
+    """
+    only, role, projects = request.only, request.role, request.projects
     length = None if request.length is None else read_duration(request.length)
-    made = make_key(platform, request.name, request.only, length, request.role, request.projects)
-    return {"name": request.name, "key": made}
+    name = key_owners.stored_name(who, request.name, projects)
+    key_owners.check_role(who, role)
+    if (project := project_of_key(name)) and set(projects) <= {project}:
+        key_owners.check_patterns(platform, project, only)
+        only, projects = (only, [project]) if role else (only or [*key_owners.EVERYTHING], [])
+    return {"name": request.name, "key": make_key(platform, name, only, length, role, projects)}
 
 
-@operation("DELETE", "/keys/{key}", Role.OPERATOR)
-def revoke_key(platform: Platform, key: str) -> Data:
-    """Revokes an API key."""
-    revoke(platform, key)
+@operation("DELETE", "/keys/{key}", Role.OWNER, Scope.CHOSEN)
+def revoke_key(platform: Platform, who: Identity, key: str) -> Data:
+    """Revokes an API key. Owners can revoke the keys of their projects."""
+    key = key.replace(SLASH, "/")
+    revoke(platform, key_owners.stored_name(who, key))
     return {"revoked": key}
 
 

@@ -13,7 +13,7 @@ from tondo.app.surface.session import here
 
 app = typer.Typer(help="Create, list and revoke API keys.", no_args_is_help=True)
 
-Name = Annotated[str, typer.Argument(help="Who the key is for.")]
+Name = Annotated[str, typer.Argument(help="Who the key is for; PROJECT/NAME is a project's key.")]
 
 
 @app.command()
@@ -33,7 +33,10 @@ def create(
         list[str] | None, typer.Option(help="The role is for this project only; may be repeated.")
     ] = None,
 ) -> None:
-    """Create an API key; it is shown only once."""
+    """Create an API key; it is shown only once.
+
+    An owner's key belongs to their project, and reaches nothing outside it.
+    """
     with usage():
         text = here().create_key(
             name, role=role, projects=project or (), only=only or (), length=length
@@ -50,7 +53,7 @@ def list_keys(output: OutputOption = Output.table) -> None:
         "CREATED": lambda row: brief(row["createdAt"]),
         "ONLY": lambda row: row.get("only"),
         "ROLE": lambda row: row.get("role"),
-        "PROJECTS": lambda row: row.get("projects"),
+        "PROJECTS": lambda row: row.get("projects") or row.get("project"),
         "EXPIRES": lambda row: brief(row.get("expiresAt")),
         "SHA256": lambda row: row["sha256"][:12],
     }

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
 from typing import Any
@@ -54,6 +55,7 @@ class DesiredState:
 
     ``services`` has the plans of feature services that are served without a model, as data. A model
     without a policy has the default one. The arms of ``splits`` are models of their own.
+    ``projects`` has the project of each ``models/NAME``, ``features/NAME`` and ``sources/NAME``.
     """
 
     models: tuple[DesiredModel, ...] = ()
@@ -61,6 +63,7 @@ class DesiredState:
     generation: int = 0
     policies: tuple[ServingPolicy, ...] = ()
     splits: tuple[Split, ...] = ()
+    projects: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def has_important_model(self) -> bool:
@@ -75,6 +78,7 @@ class DesiredState:
             "generation": self.generation,
             "policies": [asdict(policy) for policy in self.policies],
             "splits": [split.data() for split in self.splits],
+            "projects": dict(self.projects),
         }
 
     @classmethod
@@ -84,9 +88,10 @@ class DesiredState:
             models=tuple(DesiredModel(**model) for model in data["models"]),
             services=tuple(data["services"]),
             generation=data["generation"],
-            # States that old versions of Tondo wrote have no policies and no splits.
+            # States that old versions of Tondo wrote have no policies, splits and projects.
             policies=tuple(ServingPolicy(**policy) for policy in data.get("policies", ())),
             splits=tuple(Split.of(split) for split in data.get("splits", ())),
+            projects=data.get("projects", {}),
         )
 
 

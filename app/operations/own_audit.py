@@ -1,0 +1,51 @@
+"""The part of the audit log that concerns a caller's projects."""
+
+from __future__ import annotations
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.control.ownership import OwnershipHistory
+from tondo.app.control.service import KEY
+from tondo.app.models.request import family_of
+from tondo.app.operations.permissions import Data
+from tondo.app.platform.compose import Platform
+from tondo.app.times import read_moment
+from tondo.serving.web.project_keys import project_of_key
+
+_BY_ACTOR = ("Job/", f"{KEY}/", "Prompt/", "Work/")
+"""Subjects that may not say which project they are in. Callers see their own such entries."""
+
+
+def own_entries(platform: Platform, who: Identity, entries: list[Data]) -> list[Data]:
+    """The entries about what the caller's projects had at the time.
+
+    Entries about a project's keys are for its owners. Operators get all entries.
+    """
+    if who.may(Role.OPERATOR, EVERYWHERE):
+        return entries
+    with platform.catalog() as catalog:
+        history = OwnershipHistory(catalog)
+    # An earlier key with the same name may have been somebody else's.
+    keys = (key for key in platform.keys().list() if key.identity.name == who.name)
+    exists_since = next((key.created_at for key in keys), 0)
+
+    def is_visible(entry: Data) -> bool:
+        at, subject = read_moment(entry["at"]), entry["subject"]
+        if subject.startswith(_BY_ACTOR) and entry["actor"] == who.name and at >= exists_since:
+            return True
+        project = _project_of(history, subject, at)
+        role = Role.OWNER if subject.startswith(f"{KEY}/") else Role.VIEWER
+        return bool(project) and who.may(role, project)
+
+    return list(filter(is_visible, entries))
+
+
+def _project_of(history: OwnershipHistory, subject: str, at: int) -> str:
+    kind, slash, name = subject.partition("/")
+    if not slash:  # family:version or family@alias
+        return history.project_at(f"ModelFamily/{kind.partition('@')[0].partition(':')[0]}", at)
+    if kind in (KEY, "Prompt"):  # both are named PROJECT/NAME
+        return project_of_key(name)
+    project = history.project_at(subject, at)
+    if kind == "Run" and not project:
+        return history.project_at(f"ModelFamily/{family_of(name)}", at)
+    return project

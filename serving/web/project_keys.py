@@ -1,0 +1,35 @@
+"""Keys that belong to a project, and reach only what it has at the time of a request."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from fnmatch import fnmatchcase
+from functools import lru_cache
+
+_OWN = "own:"
+"""Begins the stored patterns of a project's key, so that in earlier releases they match nothing."""
+
+
+def project_of_key(name: str) -> str:
+    """The project of a key that is named ``PROJECT/NAME``; "" for a key of the operators."""
+    return name.rpartition("/")[0]
+
+
+def stored_patterns(name: str, only: Iterable[str]) -> tuple[str, ...]:
+    """The patterns of a key as the file of keys has them."""
+    return tuple(_OWN + pattern if project_of_key(name) else pattern for pattern in only)
+
+
+def written_patterns(only: Iterable[str]) -> tuple[str, ...]:
+    """The reverse of ``stored_patterns``."""
+    return tuple(pattern.removeprefix(_OWN) for pattern in only)
+
+
+@lru_cache(8_192)
+def matches_in(project: str, subject: str, only: tuple[str, ...]) -> bool:
+    """Whether a pattern matches a project's ``KIND/NAME``, in its stored or its short form."""
+    prefix = re.sub(r"\W", "_", project)
+    short = re.sub(rf"/{prefix}(__\d+)?\.", "/", subject, count=1)
+    patterns = written_patterns(only)
+    return any(fnmatchcase(name, pattern) for name in (short, subject) for pattern in patterns)
