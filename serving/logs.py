@@ -38,6 +38,14 @@ def working_on(ids: Ids) -> Iterator[None]:
 _PLAIN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
+_process_fields: dict[str, str] = {}
+
+
+def label_lines(**fields: str) -> None:
+    """Adds fields to all lines of this process, such as the one stream that it works for."""
+    _process_fields.update(fields)
+
+
 class JsonFormatter(logging.Formatter):
     """Formats a record as one line of JSON: time, level, logger, message, and additional fields."""
 
@@ -48,6 +56,7 @@ class JsonFormatter(logging.Formatter):
             "level": record.levelname,
             "logger": record.name,
             "message": record.getMessage(),
+            **_process_fields,
             **current_ids(),
             **{name: value for name, value in vars(record).items() if _is_given(name)},
         }

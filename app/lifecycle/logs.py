@@ -16,6 +16,8 @@ from tondo.app.times import written
 from tondo.features.durations import SECOND
 
 if TYPE_CHECKING:
+    from tondo.app.access.roles import Identity
+    from tondo.app.lifecycle.log_owners import LogAccess
     from tondo.app.platform.compose import Platform
 
 Data = dict[str, Any]
@@ -25,17 +27,36 @@ _FILES = "worker-*.err*"
 _SECONDS = 30.0
 
 
-def logs(platform: Platform, request: str, since: int) -> list[Data]:
-    """Everything that was logged since a time (UTC µs), the oldest first.
+def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Data]:
+    """Everything that the caller may read and that was logged since a time (UTC µs), the oldest first.
 
     With a ``request``, only what concerns the request with this id, its predictions included.
     """
+    # Workers that look for lines on other nodes do not need this.
+    from tondo.app.lifecycle.log_owners import LogAccess
+
     cluster = platform.cluster()
-    lines = [] if cluster is None else logged(cluster, request, since / SECOND)
-    rows = [(line["time"], _of_line(line)) for line in lines]
+    lines, silent = ([], []) if cluster is None else logged(cluster, request, since / SECOND)
+    # The predictions of a request are shown however old they are.
+    access = LogAccess(platform, who, 0 if request else since)
+    lines = [line for line in lines if _is_about(line, request) and access.allows_line(line)]
+    unread = [_unread(node, platform.clock.now()) for node in silent]
+    rows = [(line["time"], _of_line(line)) for line in (*lines, *unread)]
     if request:
-        rows += _predictions(platform, request)
+        rows += _predictions(platform, request, access)
     return [row for _, row in sorted(rows, key=itemgetter(0))]
+
+
+def _is_about(line: Mapping[str, Any], request: str) -> bool:
+    """Whether a line has this request id, and does not just contain its text."""
+    return not request or line.get("request_id") == request
+
+
+def _unread(node: str, now: int) -> Data:
+    """A line that says that the answer is incomplete."""
+    message = "this node did not answer, so its log lines are missing"
+    about = {"level": "WARNING", "logger": "tondo.logs", "message": message, "node": node}
+    return {"time": now / SECOND, **about}
 
 
 def _of_line(line: Mapping[str, Any]) -> Data:
@@ -50,7 +71,9 @@ def _of_line(line: Mapping[str, Any]) -> Data:
     }
 
 
-def _predictions(platform: Platform, request: str) -> Iterator[tuple[float, Data]]:
+def _predictions(
+    platform: Platform, request: str, access: LogAccess
+) -> Iterator[tuple[float, Data]]:
     """The rows of a request in the prediction log."""
     # Workers that look for lines on other nodes do not need these.
     from tondo.app.store.served_log import rows_of_request
@@ -61,6 +84,8 @@ def _predictions(platform: Platform, request: str) -> Iterator[tuple[float, Data
     for table in rows_of_request(platform.lake(), request):
         for row in table.to_pylist():
             at = int(row["logged_at"].timestamp() * SECOND)
+            if not access.allows_prediction(row["family"], at):
+                continue
             model, latency = f"{row['family']}:{row['version']}", row["latency_us"] / 1_000
             about = {name: row[name] for name in ("request_id", "row", "degradation")}
             about |= {name: orjson.loads(row[name]) for name in ("entities", "request")}
@@ -86,21 +111,24 @@ def lines_in(folder: Path, text: str, since: float) -> Iterator[Data]:
             yield from (line for line in lines if line and line["time"] >= since)
 
 
-def logged(cluster: Cluster, text: str, since: float) -> list[Data]:
-    """The lines of all nodes, each with its ``node``. A node that does not answer has none."""
+def logged(cluster: Cluster, text: str, since: float) -> tuple[list[Data], list[str]]:
+    """The lines of all nodes, each with its ``node``, and the nodes that did not answer."""
     ray = connect(cluster)
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
     read = ray.remote(num_cpus=0, max_retries=0, name="logs")(_here)
-    nodes = [node["NodeID"] for node in ray.nodes() if node["Alive"]]
-    places = [NodeAffinitySchedulingStrategy(node, soft=False) for node in nodes]
+    nodes = [node for node in ray.nodes() if node["Alive"]]
+    places = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
     calls = [read.options(scheduling_strategy=place).remote(text, since) for place in places]
     answered, _ = ray.wait(calls, num_returns=len(calls), timeout=_SECONDS)
-    lines = []
-    for answer in answered:
-        with suppress(ray.exceptions.RayError):  # the node has gone meanwhile
-            lines += ray.get(answer)
-    return lines
+    lines, silent = list[Data](), list[str]()
+    for node, call in zip(nodes, calls, strict=True):
+        if call in answered:
+            with suppress(ray.exceptions.RayError):  # the node has gone meanwhile
+                lines += ray.get(call)
+                continue
+        silent.append(node["NodeManagerHostname"])
+    return lines, silent
 
 
 def _here(text: str, since: float) -> list[Data]:

@@ -9,7 +9,10 @@ from typing import Any
 import orjson
 import pyarrow.parquet as pq
 
+from tondo.app.access.hints import can_follow
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.catalog import Catalog
+from tondo.app.control.resources import Resource
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.platform.compose import Platform
@@ -19,38 +22,58 @@ from tondo.features.library import Library
 from tondo.features.plan import resolve
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 
+_OPERATOR = Identity("", {EVERYWHERE: Role.OPERATOR})
 
-def next_command(platform: Platform) -> str | None:
-    """The next command on the way from data to a prediction; None if there is none to suggest."""
+
+def next_command(platform: Platform, who: Identity = _OPERATOR) -> str | None:
+    """The next command on the way from data to a prediction in the caller's projects.
+
+    None if there is none to suggest, or if the caller may not run it.
+    """
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        return next(_commands(platform, catalog, gallery), None)
+        command, project = next(_commands(platform, catalog, gallery, who), ("", ""))
+    return command if command and can_follow(who, command, project) else None
 
 
-def _commands(platform: Platform, catalog: Catalog, gallery: Gallery) -> Iterator[str]:
-    """What is left to do, in order; only the first is sure to be possible now."""
-    families = [stored.resource.name for stored in catalog.list("ModelFamily")]
-    if not (families or catalog.list("Project")):
-        yield "tondo apply PROJECT"
+def _commands(
+    platform: Platform, catalog: Catalog, gallery: Gallery, who: Identity
+) -> Iterator[tuple[str, str]]:
+    """What is left to do, in order, and in which project; only the first is sure to work now."""
+
+    def visible(kind: str) -> list[Resource]:
+        resources = (stored.resource for stored in catalog.list(kind))
+        return [each for each in resources if who.may(Role.VIEWER, each.project)]
+
+    families = {each.name: each.project for each in visible("ModelFamily")}
+    projects = (stored.resource.name for stored in catalog.list("Project"))
+    if not (families or any(who.may(Role.VIEWER, project) for project in projects)):
+        yield "tondo apply PROJECT", ""
     library = platform.library()
     tables = platform.lake().tables() if platform.has_lake else ()
+    sources = {each.name: each.project for each in visible("Source")}
     for source in library.sources():
-        if source.table not in tables and source.stream is None and source.at is None:
-            yield f"tondo features ingest {source.name} FILE"
+        is_empty = source.table not in tables and source.stream is None and source.at is None
+        if is_empty and source.name in sources:
+            yield f"tondo features ingest {source.name} FILE", sources[source.name]
     if platform.cluster() is None:
-        yield "tondo up"
-    for family in families:
+        yield "tondo up", ""
+    for family, project in families.items():
         versions = gallery.list(family)
         if not versions:
-            yield f"tondo train {family} --promote"
+            promote = " --promote" if who.may(Role.OWNER, project) else ""
+            yield f"tondo train {family}{promote}", project
         elif CHAMPION not in aliases_of(gallery.history(family)):
-            yield f"tondo models promote {versions[-1].name}"
+            yield f"tondo models promote {versions[-1].name}", project
+    views = {each.name: each.project for each in visible("FeatureView")}
     for family in families:
         for view in views_to_materialize(platform, library, gallery.get(family, CHAMPION).service):
-            yield f"tondo features materialize {view}"
-    for stored in catalog.list("Deployment"):
-        spec = DeploymentSpec.model_validate(stored.resource.spec)
+            # A view that another project shares can only be materialized there.
+            yield f"tondo features materialize {view}", views.get(view, EVERYWHERE)
+    for deployment in visible("Deployment"):
+        spec = DeploymentSpec.model_validate(deployment.spec)
         version = gallery.get(spec.family, spec.reference)
-        yield predict_command(spec.served_as, example_of(platform, version, spec.part))
+        request = example_of(platform, version, spec.part)
+        yield predict_command(spec.served_as, request), deployment.project
 
 
 def views_to_materialize(platform: Platform, library: Library, service: str) -> list[str]:

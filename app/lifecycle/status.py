@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from queue import Empty, SimpleQueue
 from threading import Thread
@@ -26,22 +26,29 @@ _SECONDS = 10.0
 UP, DOWN = "up", "down"
 _LEAVING = "model "
 """Begins the rows of models whose deployment was deleted."""
+JOBS = "jobs/"
+"""Begins the subject of a Ray job."""
 API = "tondo-api"
 """The Serve application of the control API."""
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One process or deployment: its desired and actual state, and why they differ."""
+    """One process or deployment: its desired and actual state, and why they differ.
+
+    ``subject`` is what the row is about (see ``ownership``), or "" for a part that all projects
+    share.
+    """
 
     process: str
     desired: str
     running: str
     why: str = ""
+    subject: str = field(default="", compare=False)
 
     def data(self) -> dict[str, Any]:
         """As JSON-able data."""
-        return asdict(self)
+        return {name: getattr(self, name) for name in ("process", "desired", "running", "why")}
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +82,7 @@ def status(platform: Platform) -> list[Row]:
     live = _look(platform, cluster) if cluster and cluster.alive() else None
     if not isinstance(live, Live):
         why = "the platform is not running: tondo up"
-        down = (Row(each.resource.address, _reference(each), DOWN, why) for each in deployments)
+        down = (replace(_deployment(each), running=DOWN, why=why) for each in deployments)
         return [_stopped(cluster, live), *down, *offline]
     assert cluster is not None
     return [
@@ -84,7 +91,7 @@ def status(platform: Platform) -> list[Row]:
         *_serving(platform, live),
         *_api(platform, live),
         *_actors(platform, library, live),
-        *(Row(job, "running", "running") for job in live.jobs),
+        *(Row(job, "running", "running", subject=f"{JOBS}{job}") for job in live.jobs),
         *map(_deployment, deployments),
         *_leaving(platform, stored),
         *offline,
@@ -210,7 +217,9 @@ def _serving(platform: Platform, live: Live) -> Iterator[Row]:
         why = "" if least <= own.running <= most else own.state
         routing = "" if own.is_asked else "the shared replicas answer"
         notes = "; ".join(filter(None, (why, routing)))
-        yield Row(f"predictor replicas, {model}", desired, str(own.running), notes)
+        yield Row(
+            f"predictor replicas, {model}", desired, str(own.running), notes, f"models/{model}"
+        )
 
 
 def _api(platform: Platform, live: Live) -> list[Row]:
@@ -221,14 +230,15 @@ def _api(platform: Platform, live: Live) -> list[Row]:
 
 
 def _actors(platform: Platform, library: Library, live: Live) -> list[Row]:
-    from tondo.app.control.plane import wanted_actors
+    from tondo.app.control.plane import stream_actors, wanted_actors
 
+    streams = {name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)}
     rows, caches = [], platform.settings.online.cache_actors
     for name in sorted(wanted_actors(library, caches, live.apart)):
         state = live.actors.get(name, "DEAD")
         is_up = state == "ALIVE"
         why = _partition(live.streams.get(name)) if is_up else state.lower()
-        rows.append(Row(name, UP, UP if is_up else DOWN, why))
+        rows.append(Row(name, UP, UP if is_up else DOWN, why, streams.get(name, "")))
     return rows
 
 
@@ -254,7 +264,10 @@ def _leaving(platform: Platform, stored: tuple[Stored, ...]) -> list[Row]:
     deployed = deployed_models(each.resource for each in stored)
     models = () if state is None else state.models
     gone = {m.name: m.version for m in models if m.name not in deployed and m.arm == CURRENT}
-    return [Row(f"{_LEAVING}{name}", "-", f"version {number}") for name, number in gone.items()]
+    return [
+        Row(f"{_LEAVING}{name}", "-", f"version {number}", subject=f"models/{name}")
+        for name, number in gone.items()
+    ]
 
 
 def is_leaving(process: str, model: str) -> bool:
@@ -267,7 +280,8 @@ def _deployment(stored: Stored) -> Row:
     serving = status.detail.get("serving")
     running = f"version {serving['version']}" if serving else "-"
     why = "" if status.phase == "Steady" else f"{status.phase}: {ready.message if ready else ''}"
-    return Row(stored.resource.address, _reference(stored), running, why)
+    address = stored.resource.address
+    return Row(address, _reference(stored), running, why, address)
 
 
 def _offline_features(
@@ -278,9 +292,10 @@ def _offline_features(
     families = {r.spec["family"] for r in resources if r.kind == "Deployment"}
     services = {service for family, service in services_of(resources).items() if family in families}
     views = {v for service in services for v in views_to_materialize(platform, library, service)}
+    addresses = {view: f"FeatureView/{view}" for view in sorted(views)}
     return [
-        Row(f"FeatureView/{view}", "online", "-", f"tondo features materialize {view}")
-        for view in sorted(views)
+        Row(address, "online", "-", f"tondo features materialize {view}", address)
+        for view, address in addresses.items()
     ]
 
 

@@ -2,39 +2,50 @@
 
 from __future__ import annotations
 
-from tondo.app.access.roles import Role
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import usage
 from tondo.app.lifecycle.doctor import examine
 from tondo.app.lifecycle.logs import logs
 from tondo.app.lifecycle.next_step import next_command
 from tondo.app.lifecycle.status import status as processes
-from tondo.app.operations.declaring import operation
+from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.own_status import findings, own_rows
 from tondo.app.operations.permissions import Data
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration
 
 
-@operation("GET", "/status", Role.VIEWER)
-def status(platform: Platform) -> list[Data]:
-    """What should run, what runs, and why they differ."""
-    return [row.data() for row in processes(platform)]
+@operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)
+def status(platform: Platform, who: Identity) -> list[Data]:
+    """What should run, what runs, and why they differ, in the caller's projects and shared parts."""
+    return [row.data() for row in own_rows(platform, who, processes(platform))]
 
 
-@operation("GET", "/findings", Role.OPERATOR)
-def doctor(platform: Platform) -> list[Data]:
-    """Checks the installation and suggests fixes."""
-    return [finding.data() for finding in examine(platform)]
+@operation("GET", "/findings", Role.VIEWER, Scope.CHOSEN)
+def doctor(platform: Platform, who: Identity) -> list[Data]:
+    """Checks the installation and suggests fixes; for members, what their projects depend on."""
+    if who.may(Role.OPERATOR, EVERYWHERE):
+        return [finding.data() for finding in examine(platform)]
+    from tondo.app.operations.running import alerts  # loads much that the status does not need
+
+    rows = own_rows(platform, who, processes(platform))
+    return [finding.data() for finding in findings(rows, alerts(platform, who))]
 
 
-@operation("GET", "/next", Role.VIEWER)
-def next_step(platform: Platform) -> Data:
+@operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)
+def next_step(platform: Platform, who: Identity) -> Data:
     """The next command on the way from data to a prediction; empty if there is none."""
-    return {"command": next_command(platform) or ""}
+    return {"command": next_command(platform, who) or ""}
 
 
-@operation("GET", "/logs", Role.OPERATOR)
-def read_logs(platform: Platform, request: str = "", since: str = "1d") -> list[Data]:
-    """What all processes have logged, the oldest first, or all that is known of a request."""
+@operation("GET", "/logs", Role.VIEWER, Scope.CHOSEN)
+def read_logs(
+    platform: Platform, who: Identity, request: str = "", since: str = "1d"
+) -> list[Data]:
+    """What all processes have logged, the oldest first, or all that is known of a request.
+
+    Members get only the lines about their projects' models, feature services and streams.
+    """
     with usage():
         start = platform.clock.now() - read_duration(since)
-    return logs(platform, request, start)
+    return logs(platform, who, request, start)

@@ -7,8 +7,8 @@ from typing import Annotated, Any
 
 import typer
 
-from tondo.app.surface.output import Output, OutputOption, brief, say, show_list
-from tondo.app.surface.session import here
+from tondo.app.surface.output import Output, OutputOption, brief, note, say, show_list
+from tondo.app.surface.session import here, platform
 
 
 def logs(
@@ -21,8 +21,15 @@ def logs(
     ] = "1d",
     output: OutputOption = Output.table,
 ) -> None:
-    """Show the warnings and errors of all processes and nodes, oldest first."""
+    """Show the warnings and errors of all processes and nodes, oldest first.
+
+    Members of a project get the lines about its models, feature services and streams.
+    """
+    from tondo.app.platform.settings import elsewhere
+
     rows = here().logs(request, since)
+    if elsewhere() is None and platform().cluster() is None:
+        note("The platform is down, so the logs of its processes were not read.")
     columns = {
         "TIME": lambda row: brief(row["at"]),
         "LEVEL": lambda row: row["level"],

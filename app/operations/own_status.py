@@ -1,0 +1,78 @@
+"""The status of the platform and its diagnosis, as the members of a project see them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from tondo.app.access.hints import ASK_OPERATOR, hint_for
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.control.ownership import projects_by_subject
+from tondo.app.errors import TondoError
+from tondo.app.lifecycle.doctor import BROKEN, NOTICE, OK, Finding
+from tondo.app.lifecycle.status import DOWN, JOBS, UP, Row
+from tondo.app.models.request import job_of
+from tondo.app.operations.permissions import Data
+from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.platform.compose import Platform
+from tondo.app.platform.jobs import open_jobs
+
+_NOT_RUNNING = (DOWN, "not answering", "-", "0")
+
+
+def own_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list[Row]:
+    """The rows of the caller's projects, and the state of the parts that all projects share.
+
+    The details of a shared part can name any project, so they need a role in all of them.
+    """
+    if who.may(Role.OPERATOR, EVERYWHERE):
+        return list(rows)
+    projects, shown = _projects(platform, rows), []
+    for row in rows:
+        project = projects.get(row.subject, "")
+        if who.may(Role.VIEWER, project):
+            shown.append(replace(row, why=hint_for(who, row.why, project)))
+        elif not row.subject:
+            shown.append(replace(row, why="" if _state(row) == OK else ASK_OPERATOR))
+    return shown
+
+
+def findings(rows: Sequence[Row], alerts: Sequence[Data]) -> Iterator[Finding]:
+    """A finding for each row of the status, and for each alert that is still open."""
+    for row in rows:
+        state, found = _state(row), f"desired: {row.desired}, running: {row.running}"
+        if state == OK:
+            yield Finding(row.process, state, found)
+        elif row.subject.startswith("Deployment/"):
+            yield Finding(row.process, state, row.why or found, f"Run: tondo why {row.subject}")
+        elif row.subject.startswith(("models/", "streams/")):
+            yield Finding(row.process, state, f"{found}; {row.why}", "Run: tondo logs")
+        else:
+            yield Finding(row.process, state, found, row.why)
+    for alert in alerts:
+        if alert["ended"] is None:
+            yield Finding(alert["resource"], BROKEN, alert["text"], alert["hint"])
+
+
+def _state(row: Row) -> str:
+    if row.running in _NOT_RUNNING:
+        return BROKEN
+    # A process that is up has its counters in ``why``; other rows use it only for problems.
+    has_problem = "failing for" in row.why if row.running == UP else bool(row.why)
+    return NOTICE if has_problem else OK
+
+
+def _projects(platform: Platform, rows: Sequence[Row]) -> Mapping[str, str]:
+    """The project of each subject that rows can have."""
+    with platform.catalog() as catalog:
+        resources = [stored.resource for stored in catalog.list()]
+    families = families_in(platform)
+    projects = {each.address: home_of(each, families) for each in resources}
+    cluster = platform.cluster()
+    if cluster is not None and any(row.subject.startswith(JOBS) for row in rows):
+        with suppress(TondoError):  # the status must work while parts of the platform fail
+            projects |= {f"{JOBS}{job}": project for job, project in open_jobs(cluster).items()}
+    runs = (each for each in resources if each.kind == "Run")
+    projects |= {f"{JOBS}{job_of(run.name)}": projects[run.address] for run in runs}
+    return projects | projects_by_subject(resources)
