@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from tondo.app.access.llm_keys import LlmKeyFile
 from tondo.app.errors import BadInput
 from tondo.app.gateway.home import LlmHome
 from tondo.app.gateway.ledger import read_balances
@@ -47,14 +48,39 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[dict[str, Any]]
     return rows
 
 
-def spending(platform: Platform, by: Sequence[str], days: int) -> list[dict[str, Any]]:
-    """Requests, tokens and cost of the last days, for each value of what they are listed by."""
+def accounts_of(
+    platform: Platform, projects: Collection[str], unlimited: bool = True
+) -> list[dict[str, Any]]:
+    """The ``accounts`` of some projects, and of their users and keys."""
+    month = Meter("", "usd", 0).window(platform.clock.now())
+    entries = LlmKeyFile(LlmHome.of(platform).keys).entries()
+    keys = {(entry["name"], entry.get("project", "default")) for entry in entries}
+    totals = _spending(platform).totals(["key", "project"], month)
+    keys |= {(total["key"], total["project"]) for total in totals}
+    # If a key's name was used in two projects this month, its account has the spending of both.
+    own_keys = {key for key, _ in keys} - {key for key, project in keys if project not in projects}
+
+    def is_own(account: str) -> bool:
+        kind, _, name = account.partition(" ")
+        return name in own_keys if kind == "key" else name.partition("/")[0] in projects
+
+    return [row for row in accounts(platform, unlimited) if is_own(row["account"])]
+
+
+def spending(
+    platform: Platform, by: Sequence[str], days: int, projects: Collection[str] | None = None
+) -> list[dict[str, Any]]:
+    """Requests, tokens and cost of the last days, for each value of what they are listed by.
+
+    With ``projects``, only their requests count.
+    """
     if not by or not set(by) <= set(BY):
         raise BadInput(
             f"spending cannot be listed by {','.join(by)!r}", f"Choose from {', '.join(BY)}."
         )
     rows = []
-    for total in _spending(platform).totals(by, platform.clock.now() - (days - 1) * DAY):
+    since = platform.clock.now() - (days - 1) * DAY
+    for total in _spending(platform).totals(by, since, projects):
         row = {name: total[name] for name in by}
         if "day" in row:
             row["day"] = datetime.fromtimestamp(row["day"] * 86_400, UTC).date().isoformat()

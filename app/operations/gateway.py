@@ -53,7 +53,7 @@ class Promotion(BaseModel):
     label: str = PRODUCTION
 
 
-@operation("GET", "/llm/models", Role.VIEWER)
+@operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN)
 def list_models(platform: Platform) -> list[Data]:
     """The gateway's models with their targets and policies."""
     from tondo.app.gateway.assembly import describe, load_config
@@ -61,27 +61,38 @@ def list_models(platform: Platform) -> list[Data]:
     return describe(load_config(LlmHome.of(platform).config))
 
 
-@operation("GET", "/llm/spend", Role.VIEWER)
-def spend(platform: Platform, unlimited: bool = False) -> list[Data]:
-    """What each account with a limit has spent, or also ``unlimited`` ones, whose limit is null."""
-    return spending.accounts(platform, unlimited)
+@operation("GET", "/llm/spend", Role.VIEWER, Scope.CHOSEN)
+def spend(platform: Platform, who: Identity, unlimited: bool = False) -> list[Data]:
+    """What each account with a limit has spent, or also ``unlimited`` ones, whose limit is null.
+
+    Members get the accounts of their projects, and of their users and keys.
+    """
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return spending.accounts(platform, unlimited)
+    return spending.accounts_of(platform, who.roles.keys(), unlimited)
 
 
-@operation("GET", "/llm/costs", Role.VIEWER)
+@operation("GET", "/llm/costs", Role.VIEWER, Scope.CHOSEN)
 def costs(
-    platform: Platform, by: str = "project,model", days: Annotated[int, Field(ge=1)] = 30
+    platform: Platform,
+    who: Identity,
+    by: str = "project,model",
+    days: Annotated[int, Field(ge=1)] = 30,
 ) -> list[Data]:
     """Requests, tokens and cost of the last ``days``, by some of these, separated by commas.
 
     They are day, project, key, user, model, and served, which is the provider's model.
+    Only the caller's projects count.
     """
-    return spending.spending(platform, [name.strip() for name in by.split(",")], days)
+    projects = None if who.may(Role.VIEWER, EVERYWHERE) else who.roles.keys()
+    return spending.spending(platform, [name.strip() for name in by.split(",")], days, projects)
 
 
-@operation("GET", "/llm/keys", Role.OPERATOR)
-def list_llm_keys(platform: Platform) -> list[Data]:
-    """The gateway's keys, without their texts."""
-    return _keys(platform).entries()
+@operation("GET", "/llm/keys", Role.OWNER, Scope.CHOSEN)
+def list_llm_keys(platform: Platform, who: Identity) -> list[Data]:
+    """The gateway's keys, without their texts. Owners get those of their projects."""
+    entries = _keys(platform).entries()
+    return [entry for entry in entries if who.may(Role.OWNER, entry.get("project", EVERYWHERE))]
 
 
 @operation("POST", "/llm/keys", Role.OPERATOR, noted="LlmKey")

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.roles import Identity, Role
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.names import TABLE
+from tondo.app.errors import BadInput, NotFound
 from tondo.app.operations.data import Definitions, library_for
-from tondo.app.operations.declaring import Advance, operation
+from tondo.app.operations.declaring import Advance, Scope, operation
+from tondo.app.operations.own_data import own_set, own_sets, table_filter
 from tondo.app.operations.permissions import Data, of_caller
+from tondo.app.operations.subjects import SLASH
 from tondo.app.platform.compose import Platform
 from tondo.app.store import lake, retrieval
 from tondo.app.store.published_tables import PublishedTables
@@ -26,16 +30,24 @@ class Maintenance(BaseModel):
     definitions: Definitions = []
 
 
-@operation("GET", "/tables", Role.VIEWER)
-def list_tables(platform: Platform) -> list[Data]:
-    """The tables of the lake, with their sizes and snapshots."""
-    return lake.tables(platform)
+@operation("GET", "/tables", Role.VIEWER, Scope.CHOSEN)
+def list_tables(platform: Platform, who: Identity) -> list[Data]:
+    """The tables of the caller's projects, with their sizes and snapshots."""
+    is_visible = table_filter(platform, who)
+    return [row for row in lake.tables(platform) if is_visible(row["table"])]
 
 
-@operation("GET", "/tables/{table}/history", Role.VIEWER)
+@operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
 def table_history(platform: Platform, who: Identity, table: str) -> list[Data]:
     """The snapshots of a table, the newest first."""
-    return lake.history(platform, of_caller(platform, who).called(TABLE, table))
+    caller, table = of_caller(platform, who), table.replace(SLASH, "/")
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return lake.history(platform, caller.called(TABLE, table))
+    with suppress(BadInput, NotFound):  # their messages can name other projects' tables
+        name = caller.called(TABLE, table)
+        if table_filter(platform, who)(name):
+            return lake.history(platform, name)
+    raise NotFound(f"table {table!r} not found", "List the tables: tondo lake list")
 
 
 @operation("POST", "/tables/maintenance", Role.OPERATOR, noted="Table")
@@ -54,13 +66,13 @@ def publish(platform: Platform, advance: Advance) -> list[Data]:
     return PublishedTables(platform).update()
 
 
-@operation("GET", "/sets", Role.VIEWER)
-def list_sets(platform: Platform) -> list[Data]:
-    """The training sets, the newest first."""
-    return retrieval.list_sets(platform)
+@operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)
+def list_sets(platform: Platform, who: Identity) -> list[Data]:
+    """The training sets of the caller's projects, the newest first."""
+    return [retrieval.set_data(each) for each in own_sets(platform, who)]
 
 
-@operation("GET", "/sets/{id}", Role.VIEWER)
-def show_set(platform: Platform, id: str) -> Data:
+@operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN)
+def show_set(platform: Platform, who: Identity, id: str) -> Data:
     """What a training set was made from, and where it is; the first characters of its id do."""
-    return retrieval.set_data(retrieval.find_set(platform, id))
+    return retrieval.set_data(own_set(platform, who, id))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -43,24 +43,27 @@ class Spending:
         self._path = path
         self._audit = audit
 
-    def totals(self, by: Sequence[str], since: int = 0) -> list[Json]:
+    def totals(
+        self, by: Sequence[str], since: int = 0, projects: Collection[str] | None = None
+    ) -> list[Json]:
         """The sums since the day of a time (UTC µs) by some of ``BY``, the highest cost first.
 
-        Days are numbers since 1970, and come in their order.
+        Days are numbers since 1970, and come in their order. With ``projects``, only those count.
         """
         if not self._audit.exists():
             return []
         names = ", ".join(name for name in BY if name in by)
         sums = ", ".join(f"sum({name}) as {name}" for name in _SUMS)
         order = f"{'day, ' if 'day' in by else ''}nano_usd desc, requests desc"
-        query = (
-            f"select {names}, {sums} from spent where day >= ? group by {names} order by {order}"
-        )
+        where = "day >= ?"
+        if projects is not None:
+            where += f" and project in ({', '.join('?' * len(projects))})"
+        query = f"select {names}, {sums} from spent where {where} group by {names} order by {order}"
         with closing(sqlite3.connect(self._path, timeout=30, isolation_level=None)) as file:
             file.executescript(_TABLES)
             self._follow(file)
             file.row_factory = sqlite3.Row
-            return [dict(row) for row in file.execute(query, (since // _DAY,))]
+            return [dict(row) for row in file.execute(query, (since // _DAY, *(projects or ())))]
 
     def _follow(self, file: sqlite3.Connection) -> None:
         """Adds the records that are new in the log."""

@@ -1,0 +1,37 @@
+"""The metrics that belong to a caller's projects."""
+
+from __future__ import annotations
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.api.recent_metrics import Line, RecentMetrics
+from tondo.app.control.ownership import projects_by_subject
+from tondo.app.lifecycle.observing import known_metrics
+from tondo.app.platform.compose import Platform
+
+
+def own_lines(
+    recent: RecentMetrics, platform: Platform, who: Identity, by: int = 0
+) -> dict[str, list[Line]]:
+    """The lines of each metric that the caller may see; see ``RecentMetrics.lines`` for ``by``.
+
+    Members get their streams and their gateway costs. The other metrics add up all projects, so
+    they need a role in all of them.
+    """
+    now = platform.clock.now()
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return {name: recent.lines(name, now, by) for name in recent.names}
+    with platform.catalog() as catalog:
+        projects = projects_by_subject(catalog.resources("Source"))
+
+    def is_visible(label: str, value: str) -> bool:
+        project = value if label == "project" else projects.get(f"streams/{value}", "")
+        return who.may(Role.VIEWER, project)
+
+    labels = {
+        name: each["by"] for group in known_metrics().values() for name, each in group.items()
+    }
+    return {
+        name: [line for line in recent.lines(name, now) if is_visible(names[0], line.labels[0])]
+        for name, names in labels.items()
+        if names and names[0] in ("project", "stream")
+    }

@@ -1,0 +1,109 @@
+"""The lake's tables and the training sets that belong to a caller's projects."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Sequence
+from pathlib import Path
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.control.chains import homes_of_logs
+from tondo.app.control.resources import DEFINITIONS, Resource
+from tondo.app.errors import BadInput, NotFound
+from tondo.app.operations.permissions import of_caller
+from tondo.app.operations.reach import Reach
+from tondo.app.operations.subjects import families_in
+from tondo.app.platform.compose import Platform
+from tondo.app.store.prediction_table import family_table
+from tondo.app.store.retrieval import find_set
+from tondo.features.offline.training_set import TrainingSet, training_sets
+from tondo.features.sources import DEAD_LETTERS
+from tondo.serving.prediction_logs.buffer import table_name
+
+_MARK = "project."
+"""Begins the name of an empty file in a training set's folder for each project that made it."""
+
+
+def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
+    """Whether a table has the events, dead letters or predictions of the caller's projects."""
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return lambda table: True
+    with platform.catalog() as catalog:
+        resources = catalog.resources("Chain", "ModelFamily", "Source")
+    sources = (each for each in resources if each.kind == "Source")
+    own = [each.spec["definition"] for each in sources if who.may(Role.VIEWER, each.project)]
+    tables = {source["table"] for source in own if source.get("at") is None}
+    logs = defaultdict[str, list[bool]](list)  # two names can lead to one table
+    for name, project in homes_of_logs(resources).items():
+        logs[table_name(name)].append(who.may(Role.VIEWER, project))
+    own_logs = {table for table, are_visible in logs.items() if all(are_visible)}
+    return lambda table: (
+        table.removesuffix(DEAD_LETTERS) in tables or family_table(table) in own_logs
+    )
+
+
+def mark_set(platform: Platform, who: Identity, id: str) -> None:
+    """Records that a training set was made in the project that the caller works in."""
+    project = of_caller(platform, who).project
+    with platform.catalog() as catalog:
+        is_known = catalog.find("Project", project) is not None
+    if is_known and who.may(Role.DEVELOPER, project):
+        (platform.home.training_sets / id / f"{_MARK}{project}").touch()
+
+
+def own_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
+    """The training sets of the caller's projects whose features they may read, newest first.
+
+    A set has the rows and labels of whoever made it, so it belongs to the projects that made it or
+    trained on it, and not to a project that shares the features.
+    """
+    sets = training_sets(platform.home.training_sets)
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return sets
+    with platform.catalog() as catalog:
+        resources = catalog.resources(*DEFINITIONS, "Project")
+    reach, trained = Reach(resources), _trained_on(platform)
+
+    def is_visible(each: TrainingSet) -> bool:
+        views = [f"FeatureView/{part['view']['name']}" for part in each.plan["views"]]
+        projects = _marked(each) | trained[each.id] or _sole_reader(reach, resources, each, views)
+        is_readable = all(who.may(role, project) for role, project in reach.reading(views))
+        return is_readable and any(who.may(Role.VIEWER, project) for project in projects)
+
+    return list(filter(is_visible, sets))
+
+
+def own_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
+    """One of ``own_sets`` by the first characters of its id. Raises NotFound or BadInput."""
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return find_set(platform, id)
+    matching = [each for each in own_sets(platform, who) if id and each.id.startswith(id)]
+    if len(matching) > 1:
+        what = f"{len(matching)} training sets begin with {id}"
+        raise BadInput(what, "Write more characters of the id.")
+    if not matching:
+        raise NotFound(f"training set {id!r} not found", "List them: tondo sets list")
+    return matching[0]
+
+
+def _marked(training_set: TrainingSet) -> set[str]:
+    return {path.name.removeprefix(_MARK) for path in Path(training_set.folder).glob(f"{_MARK}*")}
+
+
+def _trained_on(platform: Platform) -> defaultdict[str, set[str]]:
+    """The projects with a model version from each training set."""
+    families, projects = families_in(platform), defaultdict[str, set[str]](set)
+    with platform.gallery() as gallery:
+        for version in gallery.list():
+            projects[version.lineage.training_set].add(families.get(version.family, ""))
+    return projects
+
+
+def _sole_reader(
+    reach: Reach, resources: Collection[Resource], training_set: TrainingSet, views: Sequence[str]
+) -> set[str]:
+    """For a set whose maker is not on record: the project that alone can read its features."""
+    service = f"FeatureService/{training_set.service}"
+    addresses = [service] if any(each.address == service for each in resources) else views
+    projects = {project for _, project in reach.reading(addresses)}
+    return projects if len(projects) == 1 else set()
