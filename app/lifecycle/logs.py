@@ -28,7 +28,7 @@ _SECONDS = 30.0
 
 
 def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Data]:
-    """Everything that the caller may read and that was logged since a time (UTC µs), the oldest first.
+    """The log lines that the caller may read since a time (UTC µs), the oldest first.
 
     With a ``request``, only what concerns the request with this id, its predictions included.
     """

@@ -17,7 +17,7 @@ from tondo.app.times import read_duration
 
 @operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)
 def status(platform: Platform, who: Identity) -> list[Data]:
-    """What should run, what runs, and why they differ, in the caller's projects and shared parts."""
+    """What should run, what runs, and why they differ; members get their projects' part."""
     return [row.data() for row in own_rows(platform, who, processes(platform))]
 
 
