@@ -70,7 +70,7 @@ def open_gateway(config: GatewayConfig, parts: GatewayParts) -> GatewayApp:
     prices = PriceTable(config.prices, urls)
     metered = Metered(guarded, allowance, prices.price, config.projects)
     handler = Recorded(metered, parts.recorders, clock)
-    reporting = _Reporting(allowance, parts)
+    reporting = _Reporting(allowance, parts, handler)
 
     async def close() -> None:
         await reporting.stop()
@@ -97,8 +97,9 @@ def _prompts(
 class _Reporting:
     """The background tasks: reports to the ledger, and callbacks that run every second."""
 
-    def __init__(self, allowance: Allowance, parts: GatewayParts) -> None:
+    def __init__(self, allowance: Allowance, parts: GatewayParts, recorded: Recorded) -> None:
         self._allowance = allowance
+        self._recorded = recorded
         self._parts = parts
         self._tasks: list[asyncio.Task[None]] = []
 
@@ -116,12 +117,14 @@ class _Reporting:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         self._tasks = []
+        self._recorded.write_due(is_final=True)
         await self._allowance.give_back()
         self._work()
 
     async def _every_second(self) -> None:
         while self._parts.every_second:
             await self._parts.clock.wait(1.0)
+            self._recorded.write_due()
             self._work()
 
     def _work(self) -> None:

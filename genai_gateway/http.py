@@ -12,11 +12,11 @@ from uuid import uuid4
 import orjson
 
 from tondo.genai_gateway.conversation import Answer, Json
-from tondo.genai_gateway.errors import BadRequest, GatewayError, Limited, TooLarge
+from tondo.genai_gateway.errors import BadRequest, GatewayError, Limited, TooLarge, Unauthorized
 from tondo.genai_gateway.events import Event, Native, Stream
 from tondo.genai_gateway.exchange import Exchange
 from tondo.genai_gateway.gateway import Gateway, RequestOrigin
-from tondo.genai_gateway.keys import Caller, Doorkeeper
+from tondo.genai_gateway.keys import Caller, Doorkeeper, ExpiredKey
 from tondo.genai_gateway.money.prices import USD
 from tondo.genai_gateway.problems import error_headers, limit_headers, status_of
 from tondo.genai_gateway.reading import parse_object
@@ -104,6 +104,8 @@ class GatewayApp:
             await self._answer(request)
         except Exception as error:
             shown = _public_error(error, request)
+            if isinstance(error, ExpiredKey):  # recorded like any invalid key, but with its owner
+                request.caller, shown = error.caller, Unauthorized(error.what, error.hint)
             if not request.is_recorded:
                 surface = request.endpoint.name if request.endpoint else ""
                 recorded = self._gateway.handler

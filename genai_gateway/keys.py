@@ -69,6 +69,12 @@ class Caller:
         return any(fnmatchcase(model, pattern) for pattern in self.models)
 
 
+class ExpiredKey(Unauthorized):
+    """The key has expired; ``caller`` is its owner, for the audit log."""
+
+    caller: Caller | None = None
+
+
 class FixedKeys:
     """Keys in memory, given as plain text, for tests and demonstrations."""
 
@@ -168,9 +174,11 @@ class Doorkeeper:
             what = "the API key is unknown" if text else "the request has no API key"
             raise Unauthorized(what, _HINT)
         if caller.expires_at and caller.expires_at <= self._clock.now():
-            raise Unauthorized(
+            error = ExpiredKey(
                 f"the key {caller.key} has expired", "Ask the operator for a new one."
             )
+            error.caller = caller
+            raise error
         return caller
 
 

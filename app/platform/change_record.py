@@ -83,11 +83,13 @@ def on_record(
     what: str = "",
     *,
     required: bool = True,
+    is_sensitive: bool = False,
 ) -> Iterator[Attempt]:
     """Records an attempt before the block runs, and its outcome afterwards.
 
     Raises Unavailable instead of running the block if the attempt cannot be recorded. With
     ``required=False`` that is only a warning, for what must always be possible, such as a backup.
+    With ``is_sensitive``, only the type of an error is recorded: its text may have personal data.
     """
     change = Change(platform.clock.now(), whoami(), action, kind, name, what, RUNNING).cleaned()
     attempt, path = Attempt(), _attempts(platform) / f"{uuid4().hex}.{current_work.get()}"
@@ -103,7 +105,8 @@ def on_record(
         try:
             yield attempt
         except BaseException as error:
-            attempt.outcome, attempt.reason = outcome_of(error), reason_for(error)
+            attempt.outcome = outcome_of(error)
+            attempt.reason = type(error).__name__ if is_sensitive else reason_for(error)
             mark_recorded(error)
             raise
         finally:

@@ -11,6 +11,7 @@ from pathlib import Path
 from tondo.genai_gateway.errors import Unavailable
 from tondo.genai_gateway.records.chain import Verdict, chained_line, last_line, verify_audit
 from tondo.genai_gateway.records.record import Record, Recorder
+from tondo.genai_gateway.records.refusals import RefusalMerger
 
 _MOST_WAITING = 10_000
 _log = logging.getLogger("tondo.llm")
@@ -29,8 +30,17 @@ class AuditFile(Recorder):
         self._hash, self._size = last_line(self._descriptor)
         os.ftruncate(self._descriptor, self._size)
         self._waiting: deque[bytes] = deque()
+        self._refusals = RefusalMerger()
 
     def record(self, record: Record) -> None:
+        if not self._refusals.absorbs(record):
+            self._append(record)
+
+    def write_due(self, now: int | None) -> None:
+        for record in self._refusals.due(now):
+            self._append(record)
+
+    def _append(self, record: Record) -> None:
         self._hash, line = chained_line(self._hash, record.data())
         self._waiting.append(line)
         self._write()
@@ -59,6 +69,7 @@ class AuditFile(Recorder):
 
     def close(self) -> None:
         """Flushes the file to disk, and closes it."""
+        self.write_due(None)
         self._write()
         os.fsync(self._descriptor)
         os.close(self._descriptor)

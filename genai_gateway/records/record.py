@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from tondo.genai_gateway.clock import SECOND, Clock
@@ -104,6 +104,10 @@ class Recorder(Protocol):
         """Raises Unavailable if it can take no more records, so that nothing may happen."""
         return
 
+    def write_due(self, now: int | None) -> None:
+        """Writes what it has held back until now; everything if ``now`` is None, at shutdown."""
+        return
+
 
 class Recorded:
     """Writes a record of every exchange."""
@@ -112,7 +116,8 @@ class Recorded:
         self._inner = inner
         self._recorders = tuple(recorders)
         self._clock = clock
-        self._strangers, self._next = 0, 0
+        self._strangers: Record | None = None
+        self._next = 0
 
     async def __call__(self, exchange: Exchange) -> Reply:
         """The reply of the layers below."""
@@ -141,12 +146,7 @@ class Recorded:
         Those without a valid key are recorded once a second, with their number as ``attempts``, so
         that strangers cannot fill the disk.
         """
-        now, count = self._clock.now(), 1
-        if caller is None:
-            self._strangers += 1
-            if now < self._next:
-                return
-            count, self._strangers, self._next = self._strangers, 0, now + SECOND
+        now = self._clock.now()
         record = Record(
             id=request_id,
             at=now,
@@ -157,10 +157,29 @@ class Recorded:
             user=caller.user if caller else "",
             outcome=REFUSED,
             error=type(error).__name__,
-            attempts=count,
+            attempts=1,
         )
+        if caller is None:
+            earlier = self._strangers.attempts if self._strangers else 0
+            self._strangers = replace(record, attempts=earlier + 1)
+            self._write_strangers(now)
+        else:
+            for recorder in self._recorders:
+                recorder.record(record)
+
+    def write_due(self, *, is_final: bool = False) -> None:
+        """Writes the refusals that were held back long enough, or all of them at shutdown."""
+        now = None if is_final else self._clock.now()
+        self._write_strangers(now)
         for recorder in self._recorders:
-            recorder.record(record)
+            recorder.write_due(now)
+
+    def _write_strangers(self, now: int | None) -> None:
+        if self._strangers is not None and (now is None or now >= self._next):
+            record, self._strangers = self._strangers, None
+            self._next = self._clock.now() + SECOND
+            for recorder in self._recorders:
+                recorder.record(record)
 
     @contextmanager
     def watching(self, exchange: Exchange) -> Iterator[None]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import resource
 from pathlib import Path
 from typing import Any
@@ -227,6 +228,38 @@ def test_strangers_do_not_fill_the_disk() -> None:
     clock.advance(1.5)
     gate.turned_away("r", "chat", None, Unauthorized("unknown"))
     assert [record.attempts for record in kept.records] == [1, 50]
+
+
+def test_a_flood_of_refusals_is_merged_and_counted_exactly(tmp_path: Path) -> None:
+    """Another key keeps its own record, and what is held back is written at shutdown."""
+    audit, clock = AuditFile(tmp_path / "1.jsonl"), ManualClock()
+    gate = Recorded(None, [audit], clock)  # type: ignore[arg-type]
+    for _ in range(900):
+        for caller in (None, None, Caller("noisy", "p")):
+            gate.turned_away("r", "chat", caller, Unauthorized("refused"))
+        clock.advance(1)
+        gate.write_due()
+    for caller in (None, Caller("quiet", "p")):
+        gate.turned_away("r", "chat", caller, Unauthorized("refused"))
+    gate.write_due(is_final=True)
+    records = [
+        json.loads(line)["record"] for line in (tmp_path / "1.jsonl").read_text().splitlines()
+    ]
+    audit.close()
+    sums = {
+        key: sum(r["attempts"] for r in records if r["key"] == key)
+        for key in ("", "noisy", "quiet")
+    }
+    assert sums == {"": 1_801, "noisy": 900, "quiet": 1}
+    assert len(records) <= 2 * (500 + 7) + 1
+
+
+def test_an_expired_key_is_named() -> None:
+    """It is not counted among strangers."""
+    kept = Kept()
+    given = {"callers": {KEY: Caller("k", "p", expires_at=1)}, "recorders": [kept]}
+    exchange(chat_completion(), "chat/completions", chat(), gateway=given)
+    assert [(record.outcome, record.key) for record in kept.records] == [("refused", "k")]
 
 
 def test_metrics_follow_records() -> None:
