@@ -191,6 +191,7 @@ def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> 
 
     Each has the ``project`` that its resource was in, or "" if the record does not say.
     """
+    keys = [change for change in joined(recorded_changes(platform)) if change.kind == KEY]
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit, look = cast(Audit, gallery), 2 * limit
         while True:
@@ -202,6 +203,7 @@ def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> 
                 for event in filter(_is_decided, events)
             ]
             changes += [(*of_entry(entry), "") for entry in entries]
+            changes += [(*of_change(change), "") for change in keys]
             changes.sort(key=itemgetter(0), reverse=True)
             rows = ({"at": written(at), **row, "project": project} for at, row, project in changes)
             shown = list(islice(filter(is_shown, rows), limit))
