@@ -215,14 +215,15 @@ def make_replica(
     log = BufferedLog(SpoolSink(home.spool), rate=settings.serving.log_rate)
     predictor = Predictor(platform.clock, traces.log(log) if traces else log, metrics, cache)
     is_open = settings.http.auth == "off"
-    keys = OpenAccess() if is_open else FileKeys(home.keys, platform.clock)
+    in_file = FileKeys(home.keys, platform.clock, lambda: replica.slots.desired.projects)
+    keys = OpenAccess() if is_open else in_file
     app = PredictionApp(predictor, keys, metrics, events)
     app.handler.refusals = RefusalBuffer(partial(send_refusals, platform))
     place = Place(frozenset(settings.serving.places[1:]), mine)
     door: AnsweringApp = traces.app(app) if traces else app
     if place.apart and isinstance(mine, int):
         door = TierPath(door, app.handler, place)
-    return Replica(
+    replica: Replica = Replica(
         predictor=predictor,
         slots=ModelSlots(
             predictor,
@@ -240,6 +241,7 @@ def make_replica(
         rpc=None if mine else _rpc(settings, app.handler),
         door=door,
     )
+    return replica
 
 
 def _fetched_path(platform: Platform) -> Callable[[DesiredModel], Path]:

@@ -6,7 +6,7 @@ import hashlib
 import json
 import logging
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -17,6 +17,7 @@ from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
 from tondo.serving.errors import Forbidden, Unauthorized
 from tondo.serving.refusals import UNKNOWN
+from tondo.serving.web.project_keys import matches_in, project_of_key
 
 KINDS = ("models", "features", "sources")
 """What a key can be limited to: ``KIND/NAME``, as in the paths of requests."""
@@ -58,12 +59,12 @@ def refuse_strangers(keys: KeyCheck, authorization: bytes, path: str) -> None:
     if not keys.allows(authorization):
         raise Unauthorized(
             "the request has no valid API key",
-            "Send Authorization: Bearer <key>. You can make a key with tondo keys create.",
+            "Send Authorization: Bearer <key>. An owner of the project can give you one.",
         )
     if not keys.covers(authorization, path):
         raise Forbidden(
             f"the API key may not be used for {path}",
-            "Use another key. tondo keys list shows what each is limited to.",
+            "Check the name, or ask an owner of the project for a key that covers it.",
         )
 
 
@@ -97,16 +98,20 @@ class FileKeys:
 
     The file is a JSON list of objects with at least ``name`` and ``sha256`` (lower-case hex). Valid
     headers are remembered, so that a request normally takes a look-up or two. While the file cannot
-    be read, the previous keys remain valid.
+    be read, the previous keys remain valid. ``projects`` returns the project of each
+    ``KIND/NAME`` that is served now, for the keys that belong to a project.
     """
 
-    def __init__(self, path: Path, clock: Clock) -> None:
+    def __init__(
+        self, path: Path, clock: Clock, projects: Callable[[], Mapping[str, str]] = dict
+    ) -> None:
+        self._projects = projects
         self._path = path
         self._clock = clock
         self._stamp: tuple[int, int] | None = None
         self._grants: Mapping[str, _Grant] = {}
         self._accepted: set[bytes] = set()
-        self._limited: dict[bytes, tuple[str, ...]] = {}
+        self._limited: dict[bytes, _Grant] = {}
         self._next_check = 0
 
     def allows(self, authorization: bytes) -> bool:
@@ -120,8 +125,14 @@ class FileKeys:
 
     def covers(self, authorization: bytes, path: str) -> bool:
         """Whether the key is not limited, or the path is that of something that it may use."""
-        only = self._limited.get(authorization)
-        return only is None or any(fnmatchcase(subject_of(path), pattern) for pattern in only)
+        grant = self._limited.get(authorization)
+        if grant is None:
+            return True
+        subject = subject_of(path)
+        if project := project_of_key(grant.name):
+            is_own = self._projects().get(subject) == project
+            return is_own and matches_in(project, subject, grant.only)
+        return any(fnmatchcase(subject, pattern) for pattern in grant.only)
 
     def actor(self, authorization: bytes) -> str:
         """``key:NAME`` for a key in the file, even an expired one, and otherwise ``unknown``."""
@@ -140,7 +151,7 @@ class FileKeys:
         if grant is None or (grant.expires_at is not None and grant.expires_at <= now):
             return False
         if grant.only:
-            self._limited[authorization] = grant.only
+            self._limited[authorization] = grant
         if grant.expires_at is None:
             self._accepted.add(authorization)
         return True
