@@ -12,6 +12,7 @@ from fastapi.responses import RedirectResponse
 from pydantic import ValidationError
 from starlette.exceptions import HTTPException
 
+from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Role, caller
 from tondo.app.api.console.rendering import HOME, page
 from tondo.app.api.console.sessions import COOKIE
@@ -37,6 +38,10 @@ def refused(request: Request, error: Exception) -> Response:
     _record(request, error, shown)
     if not isinstance(shown, TondoError):
         _log.error("request failed", exc_info=error, extra={"request_id": request_id})
+        who = caller.get()
+        if who is None or not who.may(Role.OPERATOR, EVERYWHERE):  # only they can read this line
+            hint = f"Ask an operator to look up the request id {request_id} in the log."
+            shown = TondoError(message_of(shown)[0], hint)
     if request.url.path.startswith(HOME):
         return _page_of(shown, request, request_id)
     status, body = problem_of(shown, request_id)
@@ -117,6 +122,8 @@ def in_own_terms(error: Exception) -> Exception:
     if isinstance(error, OverflowError | UnicodeError):
         what = f"the request has a value that cannot be stored: {error}"
         return BadInput(what, "Use numbers of at most 64 bits, and valid Unicode.")
+    if isinstance(error, TondoError) and (who := caller.get()) is not None:
+        error.hint = hint_for(who, error.hint)
     if isinstance(error, AppError):
         return BadInput(error.what, error.hint)
     if isinstance(error, TondoError) and not _sees_all():
