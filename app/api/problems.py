@@ -124,11 +124,9 @@ def in_own_terms(error: Exception) -> Exception:
         return BadInput(what, "Use numbers of at most 64 bits, and valid Unicode.")
     if isinstance(error, TondoError) and (who := caller.get()) is not None:
         error.hint = hint_for(who, error.hint)
-    if isinstance(error, AppError):
-        return BadInput(error.what, error.hint)
     if isinstance(error, TondoError) and not _sees_all():
-        error.hint = without_names(error.hint)
-    return error
+        error.what, error.hint = without_names(error.what), without_names(error.hint)
+    return BadInput(error.what, error.hint) if isinstance(error, AppError) else error
 
 
 def _sees_all() -> bool:
