@@ -16,6 +16,7 @@ from tondo.app.api.console.sessions import Sessions
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.lifecycle.audit import START, changes_since
 from tondo.app.operations import people
+from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, visible
 from tondo.app.operations.subjects import homes_in
@@ -79,7 +80,8 @@ def _changes(platform: Platform, who: Identity, since: str, limit: int) -> Data:
     if not found["changes"] or who.may(Role.VIEWER, EVERYWHERE):
         return found
     home = homes_in(platform)
-    return {**found, "changes": visible(found["changes"], who, lambda row: home(row["subject"]))}
+    rows = visible(found["changes"], who, lambda row: home(row["subject"]))
+    return {**found, "changes": [as_seen_by(who, row) for row in rows]}
 
 
 def _is_refusal(row: Data) -> bool:

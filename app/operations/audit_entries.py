@@ -8,12 +8,14 @@ from typing import Any
 
 from pydantic import BaseModel
 
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.kinds import kind_of
 from tondo.app.control.names import STORED
 from tondo.app.control.runs import CANCELLED
 from tondo.app.errors import TondoError
+from tondo.app.operations.permissions import Data, without_names
 from tondo.app.platform.change_record import PLATFORM
-from tondo.app.platform.changes import DONE, DRY_RUN, FAILED
+from tondo.app.platform.changes import DONE, DRY_RUN, FAILED, UNSUCCESSFUL
 from tondo.app.platform.compose import Platform
 
 _KINDS = {
@@ -81,6 +83,13 @@ def outcome_in(operation: str, body: BaseModel | None, result: Any) -> tuple[str
     if problems := [row["problem"] for row in rows if row.get("problem")]:
         return FAILED, f"{len(problems)} of {len(rows)} failed: {problems[0]}"
     return DONE, ""
+
+
+def as_seen_by(who: Identity, row: Data) -> Data:
+    """A row of the audit log without error texts that may name projects hidden from the caller."""
+    if row["outcome"] not in UNSUCCESSFUL or who.may(Role.VIEWER, EVERYWHERE):
+        return row
+    return {**row, "reason": without_names(row["reason"]) if row["actor"] == who.name else ""}
 
 
 def _short(value: Any) -> str:

@@ -125,6 +125,17 @@ def test_a_quota_and_a_missing_role_inside_an_operation_are_refusals(
     assert len(platform.home.changes.read_text().splitlines()) == 2
 
 
+def test_members_do_not_read_the_errors_of_others(platform: Platform, client: Any) -> None:
+    """Those may name resources of other projects."""
+    operator, ann = bearer(platform, "op", "operator"), bearer(platform, "ann", "owner", "shop")
+    assert client.delete("/api/v1/resources/Source/payments", headers=operator).is_error
+    rows = [client.get("/api/v1/changes", headers=h).json()["changes"][-1] for h in (operator, ann)]
+    assert [(row["outcome"], bool(row["reason"])) for row in rows] == [
+        ("failed", True),
+        ("failed", False),
+    ]
+
+
 def test_the_console_and_websockets_record_refusals(platform: Platform, client: Any) -> None:
     """A browser that is only asked to sign in is no refusal. An expired key is named."""
     assert client.get(f"{HOME}/deployments").status_code == 303
