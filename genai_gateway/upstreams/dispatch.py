@@ -131,7 +131,13 @@ class Dispatch:
         limit: Deadline,
         chance: random.Random | None = None,
     ) -> _T:
-        tries = _Tries(self._clock, route, limit)
+        """The first answer of a target.
+
+        Failures count against a target only if another one answers the same request, or would have
+        been left to try. What all of them fail on is the request's fault, and must not change the
+        order of the targets for everybody else.
+        """
+        tries, failed = _Tries(self._clock, route, limit), list[Target]()
         while ready := await tries.ready(targets):
             target = order(ready, self._health, chance or self._chance)[0]
             try:
@@ -139,12 +145,20 @@ class Dispatch:
             except CannotTranslate as refusal:
                 tries.refused(target, refusal)
             except UpstreamFailed as failure:
-                if failure.upstream_status not in _REQUEST_IS_WRONG:
+                is_suspect = failure.upstream_status not in _REQUEST_IS_WRONG
+                if is_suspect and failure.retry_after_s:  # the provider itself asks for a pause
                     self._health.bad(target, failure.retry_after_s)
+                elif is_suspect:
+                    failed.append(target)
                 tries.failed(target, failure)
             else:
+                for other in failed:
+                    self._health.bad(other)
                 self._health.good(target)
                 return result
+        if any(not tries.calls[t.name] and t.name not in tries.never for t in targets):
+            for other in failed:
+                self._health.bad(other)
         raise tries.verdict()
 
     def _hedged(

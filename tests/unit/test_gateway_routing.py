@@ -306,6 +306,34 @@ def test_a_rival_can_take_the_request_too() -> None:
     assert (words_of(got), asked) == ("acat", 0)
 
 
+@pytest.mark.parametrize(("second_fails_too", "asked_again"), [(True, True), (False, False)])
+def test_requests_that_fail_everywhere_do_not_demote_a_target(
+    second_fails_too: bool, asked_again: bool
+) -> None:
+    """The first target is paused only if another one answers the requests that it fails."""
+
+    def failing_with(status: int) -> Any:
+        async def answer(received: Received, wire: Wire) -> None:
+            if "poison" in str(received.json()):
+                await wire.whole({"error": {"message": "no"}}, status=status)
+            else:
+                await say_hello(received, wire)
+
+        return answer
+
+    async def work() -> bool:
+        second = failing_with(400) if second_fails_too else say_hello
+        async with model_server(failing_with(500)) as first, model_server(second) as other:
+            gateway = open_test_gateway(two_servers(first.url, other.url))
+            for _ in range(3):
+                await ask(gateway, "/v1/chat/completions", chat("poison"))
+            before = len(first.requests)
+            await ask(gateway, "/v1/chat/completions", chat())
+            return len(first.requests) > before
+
+    assert run(work()) == asked_again
+
+
 def test_a_new_haproxy_leaves_the_old_one_time_for_its_streams() -> None:
     """As much as a stream may take: each change of a replica replaces HAProxy's process."""
     given = serve_environment("/run")["RAY_SERVE_HAPROXY_HARD_STOP_AFTER_S"]
