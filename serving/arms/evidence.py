@@ -10,8 +10,6 @@ from math import isfinite
 from time import perf_counter_ns
 from typing import Any
 
-from tondo.serving.models.desired import NotLoaded
-
 JsonAnswer = dict[str, Any]
 _SCORES = 1_000
 """The latest scores of each arm that a replica keeps."""
@@ -65,19 +63,10 @@ class Evidence:
         self._scores = defaultdict[str, deque[float]](lambda: deque(maxlen=_SCORES))
 
     def observe(self, arm: str, answer: Callable[[], JsonAnswer]) -> JsonAnswer:
-        """Returns an answer of an arm, and counts it or its failure."""
-        tally = self._tallies[arm]
+        """Returns an answer of an arm, and counts it. Errors count only if passed to ``fail``."""
         started = perf_counter_ns()
-        try:
-            answered = answer()
-        except NotLoaded:
-            raise  # no version was called yet
-        except Exception as error:
-            tally.requests += 1
-            if not tally.reason:
-                _log.error("a version beside others failed", exc_info=error, extra={"arm": arm})
-            tally.fail(getattr(error, "what", f"{type(error).__name__}: {error}"))
-            raise
+        answered = answer()
+        tally = self._tallies[arm]
         tally.requests += 1
         if answered["degradation"]["level"]:
             tally.degraded += 1
@@ -86,6 +75,14 @@ class Evidence:
         if not is_complete(answered):
             tally.fail("it answers with NaN or an infinite number")
         return answered
+
+    def fail(self, arm: str, error: Exception) -> None:
+        """Counts a request that an arm failed to answer."""
+        tally = self._tallies[arm]
+        tally.requests += 1
+        if not tally.reason:
+            _log.error("a version beside others failed", exc_info=error, extra={"arm": arm})
+        tally.fail(getattr(error, "what", f"{type(error).__name__}: {error}"))
 
     def compare(self, first: tuple[str, Sequence[Any]], second: tuple[str, Sequence[Any]]) -> None:
         """Records what two arms answered to the same rows, if both answers are finite numbers."""

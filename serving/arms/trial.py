@@ -9,6 +9,7 @@ from functools import partial
 from time import perf_counter_ns
 from typing import Any
 
+from tondo.features.errors import DeadlinePassed
 from tondo.serving.arms.evidence import Evidence, JsonAnswer, is_complete
 from tondo.serving.arms.split import CURRENT, SHADOW, Assignment, Split, served_as
 from tondo.serving.capacity.cpu_affinity import roam
@@ -80,8 +81,13 @@ class Trial:
     def answer(
         self, rows: Sequence[Mapping[str, object]], keys: Sequence[str], ask: Ask
     ) -> JsonAnswer:
-        """The answer of the arm that the rows belong to, or of the current version if it fails."""
-        arm = self._assignment.arm_of(rows, keys)
+        """The answer of the arm that the rows belong to, or of the current version if it fails.
+
+        A request that the current version cannot answer either says nothing about the arm.
+        Otherwise one caller's bad requests could end a rollout.
+        """
+        arm, failure = self._assignment.arm_of(rows, keys), None
+        started = perf_counter_ns()
         if arm != CURRENT:
             try:
                 answer = self._observed(arm, ask)
@@ -91,13 +97,23 @@ class Trial:
                 raise
             except NotLoaded as absent:
                 self._load(absent.desired)
-            except Exception:
-                pass  # it is in the evidence
+            except DeadlinePassed as error:
+                self._missed_deadline(arm, error, started)
+            except Exception as error:
+                failure = error
         scored: Sequence[Any] = ()
         try:
             answer = self._observed(CURRENT, ask)
             scored = answer["predictions"][:_FEW]
+            if failure is not None:
+                self._evidence.fail(arm, failure)
             return answer
+        except NotLoaded:
+            raise  # no version was called yet
+        except Exception as error:
+            if arm == CURRENT:
+                self._evidence.fail(CURRENT, error)
+            raise
         finally:
             if self.split.shadowed:  # also if the new version is there to mend the current one
                 self._turns.offer(partial(self._score, ask, scored))
@@ -109,11 +125,20 @@ class Trial:
     def _observed(self, arm: str, ask: Ask, most: int | None = None) -> JsonAnswer:
         return self._evidence.observe(arm, partial(ask, served_as(self.split.model, arm), most))
 
+    def _missed_deadline(self, arm: str, error: DeadlinePassed, started: int) -> None:
+        """Counts a failure, unless the client allowed less time than the SLO does."""
+        if perf_counter_ns() - started >= self.split.late_us * 1_000:
+            self._evidence.fail(arm, error)
+
     def _score(self, ask: Ask, scored: Sequence[Any]) -> None:
         try:
             shadow = self._observed(SHADOW, ask, _FEW)
         except NotLoaded as absent:
             self._load(absent.desired)
+            return
+        except Exception as error:
+            if scored:  # else the current version has failed too
+                self._evidence.fail(SHADOW, error)
             return
         if scored:
             self._evidence.compare((SHADOW, shadow["predictions"]), (CURRENT, scored))

@@ -10,7 +10,7 @@ import pytest
 from tests.installation import wait_until
 from tests.learnable_flights import START
 from tests.unit.conftest import BODY
-from tondo.features.errors import BadInput
+from tondo.features.errors import BadInput, DeadlinePassed
 from tondo.serving.arms.evidence import Tally, merged
 from tondo.serving.arms.split import Assignment, Split
 from tondo.serving.models.desired import DesiredModel, DesiredState
@@ -118,6 +118,39 @@ def test_the_current_version_answers_for_an_arm_that_fails(replica: Any) -> None
     assert (tallies["canary"].requests, tallies["canary"].failed) == (3, 3)
     assert tallies["canary"].reason == "ZeroDivisionError: division by zero"
     assert tallies["champion"] == Tally(requests=3)
+
+
+@pytest.mark.parametrize("arm", ["canary", "shadow"])
+def test_a_request_that_no_version_can_answer_does_not_count_against_the_new_one(
+    replica: Any, arm: str
+) -> None:
+    """Otherwise a caller could end a rollout with requests that the model's code refuses."""
+    shares = {} if arm == "shadow" else {arm: 1.0}
+    push(replica, 2, Split("late", "s", "1", shares, shadowed=not shares), arm)
+    asked: list[str] = []
+    for key in ("d1:1", "d2:2"):
+        replica.cache.peek(key).runtime.predict = lambda matrix, key=key: asked.append(key) or 1 / 0
+    with pytest.raises(ZeroDivisionError):
+        replica.predictor.predict("late", BODY, "r")
+    turns = replica.predictor.loaded.trials["late"]._turns
+    wait_until(lambda: len(asked) == 2 and not turns._is_busy, 60, "both versions have failed")
+    assert arm not in replica.predictor.evidence("late")["arms"]
+
+
+@pytest.mark.parametrize(("late_us", "failed"), [(1, 1), (60_000_000, 0)])
+def test_a_missed_deadline_counts_only_if_the_client_allowed_enough_time(
+    replica: Any, late_us: int, failed: int
+) -> None:
+    """A version that hangs has failed; one with an impatient client has not."""
+    push(replica, 2, Split("late", "s", "1", {"canary": 1.0}, late_us=late_us), "canary")
+
+    def too_late(matrix: Any) -> Any:
+        raise DeadlinePassed("too late")
+
+    replica.cache.peek("d2:2").runtime.predict = too_late
+    replica.predictor.predict("late", BODY, "r")
+    tallies = merged([replica.predictor.evidence("late")["arms"]])
+    assert tallies.get("canary", Tally()).failed == failed
 
 
 def test_an_invalid_request_is_nobodys_failure(replica: Any) -> None:
