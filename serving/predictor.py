@@ -36,12 +36,12 @@ from tondo.serving.models.fallback import (
     FallbackAnswer,
     NoFeatures,
     Rows,
-    WatchedModels,
     answer_instead,
     constant_instead,
     fitted,
 )
-from tondo.serving.models.model import LoadedModel, Reader, Scored, Version, on_arm
+from tondo.serving.models.model import Check, LoadedModel, Reader, Scored, Version, on_arm
+from tondo.serving.models.suspension import WatchedModels
 from tondo.serving.prediction_logs.records import Entry
 
 T = TypeVar("T")
@@ -163,7 +163,11 @@ class Predictor:
         """Answers with several models, all as they are at one moment."""
         chain, held = Chain.of(policy.chain or {}), copy.copy(self)
         # Before any answer: a model that has to be loaded first makes the request begin anew.
-        shapes = {part.name: held.model(part.model).plan for part in chain.parts}
+        try:
+            shapes = {part.name: held.model(part.model).plan for part in chain.parts}
+        except UnknownModel as error:  # the chain exists, and so do the deployments of its parts
+            what = f"a part of the chain {policy.model!r} is not ready: {error.what}"
+            raise Unavailable(what, "Run tondo status to see what it is waiting for.") from None
         together, started = Together(chain, request, shapes), perf_counter_ns()
         for part in chain.parts:
             places, asked = together.rows_for(part)
@@ -189,7 +193,7 @@ class Predictor:
         Raises DeadlinePassed, and Unavailable while the model is suspended after repeated failures.
         """
         current_deadline().check()
-        return self._timed(name, model.predict, matrix)
+        return self._timed(name, model.check, model.predict, matrix)
 
     def constant(self, name: str, error: Exception) -> Scored | None:
         """The fallback constant for one row after such an error, or None if there is none."""
@@ -229,7 +233,7 @@ class Predictor:
         rows: Rows = model.plan.rows(request) if read is None else read[1]
         now = self.clock.now()
         q = model.plan.time(request, now)
-        scored = self._watched.call(name, model.score, rows, q)
+        scored = self._watched.call(name, model.check, model.score, rows, q)
         if scored.degradation.level and arm != SHADOW:
             self._check_degradation(name if arm == CURRENT else model_of(name), scored)
         latency_us = self._elapsed(name, started)
@@ -244,15 +248,17 @@ class Predictor:
         for states in rows:
             self._metrics.states(states)
 
-    def _timed(self, name: str, work: Callable[..., T], *arguments: object) -> T:
-        """Calls a model, whose breaker notes if it fails or takes long."""
+    def _timed(
+        self, name: str, check: Check | None, work: Callable[..., T], *arguments: object
+    ) -> T:
+        """Calls a model, and notes if it fails or takes long."""
         started = perf_counter_ns()
-        result = self._watched.call(name, work, *arguments)
+        result = self._watched.call(name, check, work, *arguments)
         self._elapsed(name, started)
         return result
 
     def _elapsed(self, name: str, started: int) -> int:
-        """The time (µs) that a model took. Its breaker records it if it was long."""
+        """The time (µs) that a model took. It is watched from now on if that was long."""
         latency_us = (perf_counter_ns() - started) // 1_000
         if latency_us > _LONG_US:
             self._watched.took(name, latency_us)

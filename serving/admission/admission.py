@@ -13,6 +13,7 @@ from tondo.features.clock import Clock
 from tondo.features.deadline import Deadline, set_deadline
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
+from tondo.features.request_caller import CALLER
 from tondo.serving.admission.lane import Lane, Outcomes
 from tondo.serving.admission.shedding import RANKS, TARGET, LoopLag, Shedding, rank_of
 from tondo.serving.capacity.busy import BUSY
@@ -170,6 +171,8 @@ class Admission:
 
     async def let_in(self, path: str, headers: Mapping[bytes, bytes], came: int = 0) -> Admitted:
         """Calls ``enter`` as soon as the response to a preceding long request has been sent."""
+        # Not in ``enter``: short requests that are answered at once never reach a model's process.
+        CALLER.set(hash(headers.get(b"authorization", b"").partition(b" ")[2].strip()))
         if BUSY.is_stuck:
             await BUSY.turn()
         return self.enter(path, headers, came)

@@ -68,6 +68,7 @@ def values_of(tensors: Mapping[str, Tensor], kinds: Mapping[str, str]) -> NDArra
     matrix = np.empty((rows, len(inputs)), object)
     for place, (tensor, kind) in enumerate(zip(inputs, kinds.values(), strict=True)):
         if kind == "list":
+            _check_lists(tensor, rows)
             for row, values in enumerate(tensor.values):
                 matrix[row, place] = values.tolist()
             continue
@@ -94,6 +95,14 @@ def _check_shape(tensor: Tensor, rows: int) -> None:
         raise BadInput(
             f"input {tensor.name!r} has the shape {list(tensor.values.shape)}",
             f"Send the shape [{rows or 'rows'}] for all columns.",
+        )
+
+
+def _check_lists(tensor: Tensor, rows: int) -> None:
+    if not rows or tensor.values.ndim < 2 or len(tensor.values) != rows:
+        raise BadInput(
+            f"input {tensor.name!r} has the shape {list(tensor.values.shape)}",
+            f"Send one list for each row, in the shape [{rows or 'rows'}, length].",
         )
 
 

@@ -1,88 +1,20 @@
-"""Suspends models that fail or are late, and answers for them.
-
-Another served model does, or else a constant.
-"""
+"""Answers for a model that fails, with another served model or else a constant."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
-from tondo.features.breaker import Breaker
-from tondo.features.clock import Clock
 from tondo.features.deadline import current_deadline
-from tondo.features.errors import BadInput, DeadlinePassed, TondoError, Unavailable
-from tondo.serving.arms.split import model_of
+from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
 from tondo.serving.errors import DidNotLoad, ServingError, UnknownModel
 from tondo.serving.inputs.body import Request, Row, read_request
 from tondo.serving.inputs.degradation import Degradation, is_blind
 from tondo.serving.inputs.plan import RequestShape
-from tondo.serving.inputs.policy import Policies, ServingPolicy
+from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import NotLoaded
-from tondo.serving.models.model import LoadedModel, Scored, Version
-
-_FAILURES = 5
-_PROBES = 3
-_USUAL = ServingPolicy("")
-T = TypeVar("T")
-
-
-class WatchedModels:
-    """Calls models, and suspends those that fail repeatedly, for all interfaces.
-
-    A model has a breaker from its first failure or late answer until its last 32 calls were good.
-    """
-
-    def __init__(self, clock: Clock, policies: Policies) -> None:
-        self._clock = clock
-        self._policies = policies
-        self._breakers: dict[str, Breaker] = {}
-
-    def under(self, policies: Policies, is_same: Callable[[str], bool]) -> WatchedModels:
-        """A copy with other policies, and with the breakers of models that are still the same."""
-        models = WatchedModels(self._clock, policies)
-        models._breakers = {n: breaker for n, breaker in [*self._breakers.items()] if is_same(n)}
-        return models
-
-    def call(self, name: str, work: Callable[..., T], *arguments: object) -> T:
-        """Calls a model. Raises Unavailable at once while its breaker is open."""
-        breaker = self._breakers.get(name)
-        if breaker is not None:
-            answer = breaker.call(lambda: work(*arguments), slow_us=self._slow(name))
-            if breaker.is_clean:
-                self._breakers.pop(name, None)
-            return answer
-        try:
-            return work(*arguments)
-        except Exception as error:
-            if is_models_fault(error):
-                self._watch(name).note(error, 0)
-            raise
-
-    def took(self, name: str, latency_us: int) -> None:
-        """Creates a breaker for a model whose answer was late."""
-        slow_us = self._slow(name)
-        if latency_us >= slow_us and name not in self._breakers:
-            self._watch(name).note(None, latency_us, slow_us)
-
-    def _slow(self, name: str) -> int:
-        """The time after which an answer is late: the longer deadline of model and request."""
-        policy = self._policies.get(name) or self._policies.get(model_of(name), _USUAL)
-        return max(policy.budget_us, current_deadline().left())
-
-    def _watch(self, name: str) -> Breaker:
-        breaker = Breaker(
-            self._clock, failures=_FAILURES, probes=_PROBES, is_failure=is_models_fault
-        )
-        return self._breakers.setdefault(name, breaker)
-
-
-def is_models_fault(error: BaseException) -> bool:
-    """Whether the runtime failed. Tondo's own errors are about the request or a store."""
-    return not isinstance(error, TondoError)
-
+from tondo.serving.models.model import Check, LoadedModel, Scored, Version
 
 CONSTANT = "constant"
 NOT_ITS_FAULT = (BadInput, DeadlinePassed, NotLoaded)
@@ -90,8 +22,8 @@ NOT_ITS_FAULT = (BadInput, DeadlinePassed, NotLoaded)
 _log = logging.getLogger("tondo.serving")
 FindModel = Callable[[str], LoadedModel]
 Rows = Sequence[dict[str, object]]
-Score = Callable[[str, Callable[..., Scored], Rows, int], Scored]
-"""Calls a function of the named model."""
+Score = Callable[[str, Check | None, Callable[..., Scored], Rows, int], Scored]
+"""Calls a function of the named model, unless its check has suspended it."""
 
 
 class NoFeatures(ServingError, Unavailable):
@@ -147,7 +79,7 @@ def _by_model(
         rows = model.plan.rows(fitted(request, model.plan))
         q = model.plan.time(request, now)
         current_deadline().check()
-        scored = score(policy.fallback, model.score, rows, q)
+        scored = score(policy.fallback, model.check, model.score, rows, q)
     except NOT_ITS_FAULT:
         raise
     except Unavailable:

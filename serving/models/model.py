@@ -25,6 +25,8 @@ from tondo.training.package.many_rows import PrepareMany
 _FEW = 32
 """Up to so many rows are scored so quickly that checking the deadline is not worthwhile."""
 Prepare = Callable[[Sequence[Sequence[object]]], NDArray[np.float32]]
+Check = Callable[[], float]
+"""Scores a row that the model is known to accept; returns the seconds that the model took."""
 
 
 class Reader(Protocol):
@@ -95,7 +97,7 @@ class LoadedModel:
     makes its part of the matrix. ``watch`` is told what the model reads and answers. ``kinds``
     has the kind of each column for a model with code of its own, which answers from another
     process: a thread has to wait for it. ``trouble`` says why somebody should look at a model that
-    answers, "" if nobody has to.
+    answers, "" if nobody has to. ``check`` tells a broken model from bad requests.
     """
 
     version: Version
@@ -112,6 +114,7 @@ class LoadedModel:
     prepare_many: PrepareMany | None = None
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str
+    check: Check | None = None
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
         """The runtime's scores of a matrix."""

@@ -75,7 +75,7 @@ def test_an_ensemble_answers_with_the_weighted_mean(replica: Any) -> None:
 
 
 def test_what_no_part_can_use_is_refused(replica: Any) -> None:
-    """An unknown field, a row without an answer, and a part that is no longer served."""
+    """An unknown field, a row without an answer, and a part that is not served yet."""
     serve(replica, *({"name": n, "model": n, "when": {"dest": ["MIA"]}} for n in "ab"))
     status, _, problem = replica.ask(PATH, row(dest="BOS"))
     assert (status, problem["detail"]) == (400, "no part answers one of the rows")
@@ -86,4 +86,4 @@ def test_what_no_part_can_use_is_refused(replica: Any) -> None:
     status, _, problem = replica.ask(PATH)
     assert (status, problem["detail"]) == (400, "field 'distance' is not known")
     serve(replica, {"name": "one", "model": "a"}, {"name": "two", "model": "gone"})
-    assert replica.ask(PATH)[0] == 404
+    assert replica.ask(PATH)[0] == 503

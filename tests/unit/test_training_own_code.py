@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
+from threading import Event
 from types import SimpleNamespace
 from typing import Any
 
@@ -22,6 +23,7 @@ from tondo.features.clock import SystemClock
 from tondo.features.deadline import ENDLESS, Deadline, set_deadline
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import BadInput, DamagedData, DeadlinePassed
+from tondo.features.request_caller import CALLER
 from tondo.training import custom_model
 from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
@@ -199,6 +201,52 @@ def test_a_deadline_ends_the_wait(runtime: OwnCodeRuntime) -> None:
             runtime.predict(row(1003))
     finally:
         set_deadline(ENDLESS)
+
+
+def _predict_as(caller: int, runtime: OwnCodeRuntime, late: float) -> Any:
+    CALLER.set(caller)
+    return runtime.predict(row(late))
+
+
+@pytest.mark.thorough
+def test_a_caller_that_keeps_ending_the_process_gets_its_own(runtime: OwnCodeRuntime) -> None:
+    """Its later crashes leave the process of the others alone, and it still gets answers."""
+    with ThreadPoolExecutor(1) as client:
+        client.submit(_predict_as, 1, runtime, 0).result()
+        for _ in range(2):
+            with pytest.raises(ProcessEnded):
+                client.submit(_predict_as, 2, runtime, 1002).result()
+        client.submit(_predict_as, 1, runtime, 0).result()
+        shared = runtime._desk.process
+        with pytest.raises(ProcessEnded):
+            client.submit(_predict_as, 2, runtime, 1002).result()
+        for caller in (1, 2):
+            assert client.submit(_predict_as, caller, runtime, 9).result()[0] == pytest.approx(0.45)
+        assert runtime._desk.process is shared
+
+
+def test_a_check_does_not_count_the_wait_for_other_requests(
+    runtime: OwnCodeRuntime, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise one caller's slow requests would make a healthy model look slow."""
+    predict, seconds, is_busy = runtime._desk.process.predict, 0.0, Event()
+
+    def timed_predict(matrix: Any) -> Any:
+        nonlocal seconds
+        if matrix[0, 0] == 9:
+            is_busy.set()
+            wait_until(lambda: runtime._desk._calls.qsize() == 2, 60, "both are queued")
+        seconds += matrix[:, 0].sum()
+        return predict(matrix)
+
+    monkeypatch.setattr(runtime._desk.process, "predict", timed_predict)
+    clock = SimpleNamespace(perf_counter=lambda: seconds, monotonic=time.monotonic)
+    monkeypatch.setattr("tondo.training.package.own_code.runtime.time", clock)
+    with ThreadPoolExecutor(2) as clients:
+        clients.submit(runtime.predict, row(9))
+        assert is_busy.wait(60)
+        clients.submit(runtime.predict, row(8))
+        assert runtime.check(row(1)) == 1
 
 
 def test_nothing_outlives_the_model(made: RunResult) -> None:

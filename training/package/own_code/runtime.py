@@ -8,27 +8,30 @@ import shutil
 import threading
 import time
 import weakref
-from collections import deque
-from collections.abc import Iterator, Sequence
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from queue import SimpleQueue
 from tempfile import TemporaryDirectory, gettempdir
-from typing import NamedTuple
 from zipfile import ZipFile
 
 import numpy as np
 import orjson
 import psutil
 
-from tondo.features.deadline import current_deadline
+from tondo.features.deadline import ENDLESS, Deadline, current_deadline
 from tondo.features.durations import DAY, MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
+from tondo.features.request_caller import CALLER
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code.main import ABOUT
 from tondo.training.package.own_code.process import CodeFailed, ModelProcess, ProcessEnded
+from tondo.training.package.own_code.quarantine import Quarantine
 from tondo.training.package.runtimes.port import Runtime
 
 _MOST_ROWS, _BATCH_TIME = 1_024, 50 * MILLISECOND
@@ -38,44 +41,70 @@ _FOLDER = "tondo-model-"
 _log = logging.getLogger("tondo.serving")
 
 
-class _Call(NamedTuple):
-    """Some rows, and where their scores go."""
+@dataclass(slots=True, eq=False)
+class _Call:
+    """Some rows, and where their scores go. ``seconds`` is how long the model took for them.
+
+    A call without a ``caller`` is a check, which is answered alone.
+    """
 
     matrix: Matrix
-    scores: Future[Floats]
+    caller: int | None
+    deadline: Deadline
+    scores: Future[Floats] = field(default_factory=Future)
+    seconds: float = 0.0
 
 
 class OwnCodeRuntime(Runtime):
     """Gives the model's process all rows that came while it answered others.
 
     A process that ends or breaks a limit is replaced. Rows that were with it are tried again, each
-    request alone, so that only the one that was the cause fails.
+    request alone, so that only the one that was the cause fails. A caller whose requests keep doing
+    that gets a second process, so that the others do not wait for its hangs and restarts.
     """
 
     is_apart = True
 
     def __init__(self, path: Path, answer: Answer) -> None:
         """Raises CodeFailed or ProcessEnded if the model does not load."""
-        self._calls: SimpleQueue[_Call | None] = SimpleQueue()
-        loaded: Future[None] = Future()
-        desk = _Desk(path, answer, self._calls, loaded)
-        threading.Thread(target=desk.work, name="tondo:model", daemon=True).start()
-        self._desk = desk
-        weakref.finalize(self, self._calls.put, None)
-        loaded.result()
+        self._quarantine = Quarantine()
+        self._failures = deque[tuple[float, str]](maxlen=1_000)
+        self._new_desk = partial(_Desk, path, answer, self._quarantine, self._failures)
+        self._desk = self._new_desk()
+        self._isolated: _Desk | None = None
+        self._lock = threading.Lock()
+        weakref.finalize(self, self._desk.close)
+        self._desk.loaded.result()
 
     def predict(self, matrix: Matrix) -> Floats:
-        call = _Call(matrix, Future())
-        self._calls.put(call)
-        left = current_deadline().left()
+        call = _Call(matrix, CALLER.get(), current_deadline())
+        with self._lock:  # so that no call is put behind the end of a desk
+            self._desk_of(CALLER.get()).put(call)
+        left = call.deadline.left()
         try:
             return call.scores.result(None if left > DAY else left / SECOND)
         except TimeoutError:
             call.scores.cancel()
-            raise DeadlinePassed(
-                "the model did not answer before the deadline of the request",
-                "Allow it more time, or send fewer rows at once.",
-            ) from None
+            raise _too_late() from None
+
+    def check(self, matrix: Matrix) -> float:
+        call = _Call(matrix, None, ENDLESS)
+        self._desk.put(call)
+        call.scores.result()
+        return call.seconds
+
+    def _desk_of(self, caller: int) -> _Desk:
+        now = time.monotonic()
+        if self._quarantine.isolates(caller, now):
+            if self._isolated is None:
+                _log.warning("a caller keeps ending the process of a model, and gets its own")
+                self._isolated = self._new_desk(self._desk)
+                self._close_isolated = weakref.finalize(self, self._isolated.close)
+            return self._isolated
+        if self._isolated is not None and not self._quarantine.is_alert(now):
+            self._close_isolated()
+            self._isolated = None
+        return self._desk
 
     def own_bytes(self) -> int:
         return self._desk.process.resident_bytes()
@@ -83,33 +112,54 @@ class OwnCodeRuntime(Runtime):
     def trouble(self) -> str:
         """How often its code has failed in the last minutes, and the latest reason; "" if never."""
         since = time.monotonic() - _RECENT_S
-        recent = [why for at, why in [*self._desk.failures] if at > since]
+        recent = [why for at, why in [*self._failures] if at > since]
         if not recent:
             return ""
         return f"its code failed {len(recent)} times in {_RECENT_S // 60} minutes: {recent[-1]}"
 
     def close(self) -> None:
-        self._calls.put(None)
+        self._desk.close()
+        if self._isolated is not None:
+            self._isolated.close()
 
 
 class _Desk:
-    """Takes the calls of a runtime, in a thread that ends with it."""
+    """Takes calls to one process of a model, in a thread that ends with it.
+
+    If the model does not load, the calls go to the desk ``instead``.
+    """
 
     process: ModelProcess
 
     def __init__(
-        self, path: Path, answer: Answer, calls: SimpleQueue[_Call | None], loaded: Future[None]
+        self,
+        path: Path,
+        answer: Answer,
+        quarantine: Quarantine,
+        failures: deque[tuple[float, str]],
+        instead: _Desk | None = None,
     ) -> None:
         self._path = path
         self._answer = answer
-        self._calls = calls
-        self._loaded = loaded
+        self._quarantine = quarantine
+        self._failures = failures
+        self._instead = instead
+        self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         self._broken = ""
         self._most_rows = 1.0
-        self.failures = deque[tuple[float, str]](maxlen=1_000)
+        self.loaded: Future[None] = Future()
+        threading.Thread(target=self._work, name="tondo:model", daemon=True).start()
 
-    def work(self) -> None:
-        """Loads the model and answers until the runtime is closed."""
+    def put(self, call: _Call) -> None:
+        """Queues a call."""
+        self._calls.put(call)
+
+    def close(self) -> None:
+        """Ends the process after the calls that are queued."""
+        self._calls.put(None)
+
+    def _work(self) -> None:
+        """Loads the model and answers until the desk is closed."""
         with own_folder() as place:
             self._folder = Path(place)
             try:
@@ -119,14 +169,22 @@ class _Desk:
                 self._batch_seconds = self._about.get("batch_time", _BATCH_TIME) / SECOND
                 self.process = ModelProcess(self._folder, self._about)
             except Exception as error:
-                self._loaded.set_exception(error)
+                self.loaded.set_exception(error)
+                self._pass_on(error)
                 return
-            self._loaded.set_result(None)
+            self.loaded.set_result(None)
             with suppress(_Closed):
                 while True:
-                    self._answer_all(self._waiting())
+                    for batch in self._batches(self._waiting()):
+                        self._answer_all(batch)
                     self._mend()
             self.process.end()
+
+    def _pass_on(self, error: Exception) -> None:
+        if self._instead is not None:
+            _log.error("the second process of a model does not start", exc_info=error)
+            while (call := self._calls.get()) is not None:
+                self._instead.put(call)
 
     def _waiting(self) -> Sequence[_Call]:
         """The calls that wait, at least one. Raises _Closed."""
@@ -140,23 +198,45 @@ class _Desk:
                 rows += len(call.matrix)
         return calls
 
+    def _batches(self, calls: Sequence[_Call]) -> Iterable[Sequence[_Call]]:
+        """Separates checks from requests, and callers while it is unclear who ends the process."""
+        is_alert = self._quarantine.is_alert(time.monotonic())
+        batches = defaultdict[int | None, list[_Call]](list)
+        for call in calls:
+            batches[call.caller if is_alert or call.caller is None else 0].append(call)
+        return batches.values()
+
     def _answer_all(self, calls: Sequence[_Call]) -> None:
+        if not (calls := _still_awaited(calls)):
+            return
         matrices = [call.matrix for call in calls]
         try:
-            scores = self._scores(np.concatenate(matrices) if len(calls) > 1 else matrices[0])
+            scores, seconds = self._scores(
+                np.concatenate(matrices) if len(calls) > 1 else matrices[0]
+            )
         except Exception as error:
-            if len(calls) == 1:
-                self.failures.append((time.monotonic(), str(error).partition("\n")[0]))
-                calls[0].scores.set_exception(error)
-                return
-            for call in calls:
-                self._answer_all([call])
+            self._failed(calls, error)
             return
         ends = np.cumsum([len(matrix) for matrix in matrices])
         for call, part in zip(calls, np.split(scores, ends[:-1]), strict=True):
+            call.seconds = seconds
             call.scores.set_result(part)
 
-    def _scores(self, matrix: Matrix) -> Floats:
+    def _failed(self, calls: Sequence[_Call], error: Exception) -> None:
+        """Fails a single call, and tries each of several again."""
+        now = time.monotonic()
+        if isinstance(error, ProcessEnded):
+            self._quarantine.process_ended({c.caller for c in calls if c.caller is not None}, now)
+        if len(calls) == 1 or not all(call.deadline.left() for call in calls):
+            self._failures.append((now, str(error).partition("\n")[0]))
+        if len(calls) == 1:
+            calls[0].scores.set_exception(error)
+            return
+        for call in calls:
+            self._answer_all([call])
+
+    def _scores(self, matrix: Matrix) -> tuple[Floats, float]:
+        """The scores, and the seconds that the process took."""
         self._mend()
         started = time.perf_counter()
         try:
@@ -164,14 +244,15 @@ class _Desk:
         except ProcessEnded as error:
             self._broken = str(error)
             raise
-        batches = self._batch_seconds / (time.perf_counter() - started)
+        seconds = time.perf_counter() - started
+        batches = self._batch_seconds / seconds
         self._most_rows = min(_MOST_ROWS, batches * len(matrix))
         if self.process.has_leaked():
             self._broken = "it has more memory than its limit"
         expected = self._answer.shape(len(matrix))
         if scores.shape != expected:
             raise CodeFailed(f"predict returned the shape {scores.shape}, not {expected}")
-        return scores
+        return scores, seconds
 
     def _mend(self) -> None:
         """Replaces the process if it has ended or broken a limit."""
@@ -184,6 +265,24 @@ class _Desk:
             self._broken = ""
         except Exception:
             _log.exception("the process of a model does not start")
+
+
+def _still_awaited(calls: Sequence[_Call]) -> list[_Call]:
+    """Ends the calls whose deadline has passed, and returns the others."""
+    awaited = []
+    for call in calls:
+        if call.deadline.left():
+            awaited.append(call)
+        else:
+            call.scores.set_exception(_too_late())
+    return awaited
+
+
+def _too_late() -> DeadlinePassed:
+    return DeadlinePassed(
+        "the model did not answer before the deadline of the request",
+        "Allow it more time, or send fewer rows at once.",
+    )
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from time import perf_counter
 from typing import Protocol
 
 from tondo.training.package.answer import Answer
@@ -17,6 +18,12 @@ class Runtime(Protocol):
     def predict(self, matrix: Matrix) -> Floats:
         """The scores of rows, in the shape of the model's ``Answer``: (rows,) or (rows, parts)."""
         ...
+
+    def check(self, matrix: Matrix) -> float:
+        """Scores rows; returns the seconds that this took, without waiting for other requests."""
+        started = perf_counter()
+        self.predict(matrix)
+        return perf_counter() - started
 
     def own_bytes(self) -> int:
         """The memory of its own process, if it has one."""
@@ -41,6 +48,9 @@ class OrderedRuntime(Runtime):
 
     def predict(self, matrix: Matrix) -> Floats:
         return self._answer.in_order(self._runtime.predict(matrix))
+
+    def check(self, matrix: Matrix) -> float:
+        return self._runtime.check(matrix)
 
     def own_bytes(self) -> int:
         return self._runtime.own_bytes()

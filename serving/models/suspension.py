@@ -1,0 +1,176 @@
+"""Suspends a model that is broken, but never because of what one caller sends.
+
+Failed and late requests only raise a suspicion: they may be invalid or huge, have a short deadline,
+or have waited behind such a request. The model is then checked with a sample row of its own, which
+it answered when it was loaded. Only that check suspends it, and only that check brings it back.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+from functools import partial
+from time import perf_counter, perf_counter_ns
+from typing import TypeVar
+
+from tondo.features.breaker import in_a_thread
+from tondo.features.clock import Clock
+from tondo.features.deadline import current_deadline
+from tondo.features.durations import SECOND
+from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
+from tondo.serving.arms.split import model_of
+from tondo.serving.inputs.policy import Policies, ServingPolicy
+from tondo.serving.models.model import Check
+
+_LAST_5, _LAST_32 = (1 << 5) - 1, (1 << 32) - 1
+_HALF = 16
+_CHECKS_TO_RESUME = 3
+_USUAL = ServingPolicy("")
+_log = logging.getLogger("tondo.serving")
+T = TypeVar("T")
+
+
+class WatchedModels:
+    """Calls models for all interfaces, and suspends those that are broken.
+
+    A model has a record from its first failure or late answer until its last 32 calls were good. A
+    model without a ``check`` is judged by its requests alone.
+    """
+
+    def __init__(self, clock: Clock, policies: Policies) -> None:
+        self._clock = clock
+        self._policies = policies
+        self._records: dict[str, _Record] = {}
+
+    def under(self, policies: Policies, is_same: Callable[[str], bool]) -> WatchedModels:
+        """A copy with other policies, and with the records of models that are still the same."""
+        models = WatchedModels(self._clock, policies)
+        models._records = {n: record for n, record in [*self._records.items()] if is_same(n)}
+        return models
+
+    def call(self, name: str, check: Check | None, work: Callable[..., T], *arguments: object) -> T:
+        """Calls a model. Raises Unavailable at once while it is suspended."""
+        record = self._records.get(name)
+        if record is not None:
+            return self._call_watched(record, check, partial(work, *arguments))
+        try:
+            return work(*arguments)
+        except Exception as error:
+            if _is_suspicious(error, check):
+                self._record(name).note(is_bad=True)
+            raise
+
+    def took(self, name: str, latency_us: int) -> None:
+        """Starts watching a model whose answer was late."""
+        if name not in self._records and latency_us >= self._late_us(name):
+            self._record(name).note(is_bad=True)
+
+    def _call_watched(self, record: _Record, check: Check | None, work: Callable[[], T]) -> T:
+        name = record.name
+        if record.is_suspended:
+            record.start_check(check or partial(_seconds_of, work), self._budget_us(name))
+            raise Unavailable(
+                f"model {name!r} is suspended: {record.reason}",
+                "It is checked again every second. Its owner finds the error with: tondo logs",
+            )
+        late_us, started, is_bad = self._late_us(name), perf_counter_ns(), False
+        try:
+            return work()
+        except Exception as error:
+            is_bad = _is_suspicious(error, check)
+            raise
+        finally:
+            is_suspect = record.note(is_bad or perf_counter_ns() - started >= late_us * 1_000)
+            if is_suspect and check is None:
+                record.suspend("it failed several times")
+            elif is_suspect and check is not None:
+                record.start_check(check, self._budget_us(name))
+            elif record.is_clean:
+                self._records.pop(name, None)
+
+    def _budget_us(self, name: str) -> int:
+        return (self._policies.get(name) or self._policies.get(model_of(name), _USUAL)).budget_us
+
+    def _late_us(self, name: str) -> int:
+        """The time after which an answer is late: the longer deadline of model and request."""
+        return max(self._budget_us(name), current_deadline().left())
+
+    def _record(self, name: str) -> _Record:
+        return self._records.setdefault(name, _Record(name, self._clock))
+
+
+class _Record:
+    """The last calls of a model, and what its checks have found."""
+
+    def __init__(self, name: str, clock: Clock) -> None:
+        self.name = name
+        self.is_suspended = False
+        self.reason = ""
+        self._clock = clock
+        self._lock = threading.Lock()
+        self._bad_calls = 0  # one bit for each of the last 32 calls, set if it failed or was late
+        self._is_checking = False
+        self._checked_at = self._good_checks = 0
+
+    @property
+    def is_clean(self) -> bool:
+        return not (self._bad_calls or self.is_suspended or self._is_checking)
+
+    def note(self, is_bad: bool) -> bool:
+        """Records a call; returns whether five in a row, or half of the last 32, were bad."""
+        with self._lock:
+            bad = self._bad_calls = (self._bad_calls << 1 | is_bad) & _LAST_32
+        return is_bad and (bad & _LAST_5 == _LAST_5 or bad.bit_count() >= _HALF)
+
+    def suspend(self, reason: str) -> None:
+        if not self.is_suspended:
+            _log.error("model suspended: %s", reason, extra={"model": self.name})
+        self._good_checks, self._checked_at = 0, self._clock.now()
+        self.reason, self.is_suspended = reason, True
+
+    def start_check(self, check: Check, budget_us: int) -> None:
+        """Checks the model in the background: one at a time, and once a second if suspended."""
+        now = self._clock.now()
+        with self._lock:
+            if self._is_checking or (self.is_suspended and 0 <= now - self._checked_at < SECOND):
+                return
+            self._is_checking, self._checked_at = True, now
+        in_a_thread(partial(self._check, check, budget_us))
+
+    def _check(self, check: Check, budget_us: int) -> None:
+        try:
+            # Other threads can delay one attempt, but hardly two.
+            if all(check() * SECOND >= budget_us for _ in range(2)):
+                self.suspend("it takes longer than its deadline even for its own sample row")
+            else:
+                self._passed()
+        except Exception as error:
+            if not self.is_suspended:
+                _log.error("model check failed", exc_info=error, extra={"model": self.name})
+            self.suspend("it fails even on its own sample row")
+        finally:
+            self._is_checking = False
+
+    def _passed(self) -> None:
+        with self._lock:
+            self._good_checks += 1
+            if not self.is_suspended or self._good_checks >= _CHECKS_TO_RESUME:
+                self.is_suspended, self._bad_calls = False, 0
+
+
+def _is_suspicious(error: Exception, check: Check | None) -> bool:
+    """Whether the model may be at fault. Tondo's own errors are about the request or a store.
+
+    A model that hangs only ever shows as missed deadlines, but so does an impatient client. It
+    takes a check to tell them apart.
+    """
+    if isinstance(error, DeadlinePassed):
+        return check is not None
+    return not isinstance(error, TondoError)
+
+
+def _seconds_of(work: Callable[[], object]) -> float:
+    started = perf_counter()
+    work()
+    return perf_counter() - started

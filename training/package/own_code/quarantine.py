@@ -1,0 +1,45 @@
+"""Decides whose requests keep crashing or blocking the process of a model."""
+
+from __future__ import annotations
+
+import threading
+
+_MEMORY_S = 600.0
+_NEVER = float("-inf")
+
+
+class Quarantine:
+    """Tracks the callers of one model; threads share it. Times are seconds of a monotonic clock.
+
+    A caller is quarantined for ten minutes if its requests alone end the process, and that is not
+    the first time in ten minutes that the process ends.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._ended_at = _NEVER
+        self._blamed_at: dict[int, float] = {}
+        self._seen_at: dict[int, float] = {}
+
+    def is_alert(self, now: float) -> bool:
+        """Whether the process has ended recently, so that callers must not share a batch."""
+        return now - self._ended_at < _MEMORY_S
+
+    def process_ended(self, callers: set[int], now: float) -> None:
+        """Notes that the process ended while it had the requests of these callers."""
+        with self._lock:
+            if len(callers) == 1 and self.is_alert(now):
+                self._blamed_at |= dict.fromkeys(callers, now)
+            self._ended_at = now
+
+    def isolates(self, caller: int, now: float) -> bool:
+        """Whether a request needs a separate process. It does not if nobody else uses the model."""
+        with self._lock:
+            self._seen_at[caller] = now
+            return self._is_blamed(caller, now) and any(
+                now - at < _MEMORY_S and not self._is_blamed(other, now)
+                for other, at in self._seen_at.items()
+            )
+
+    def _is_blamed(self, caller: int, now: float) -> bool:
+        return now - self._blamed_at.get(caller, _NEVER) < _MEMORY_S
