@@ -6,10 +6,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from tondo.app.control.own_monitors import is_own
 from tondo.app.control.quotas import quotas_of
 from tondo.app.control.resources import Resource
 from tondo.app.errors import DefinitionError
 from tondo.features.definitions import Source
+from tondo.serving.inputs.policy import USUAL_TIER
 
 _WORDS: Mapping[str, str] = {
     "Deployment": "deployments",
@@ -45,7 +47,7 @@ class _Excess:
 
 def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
     """Raises DefinitionError if a change adds something to a project that has enough of it."""
-    former = _amounts(before)
+    former = _amounts(list(before))
     for excess in _excesses(after):
         if excess.count > former[excess.project, excess.what]:
             raise DefinitionError(
@@ -57,10 +59,9 @@ def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
 
 def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
     """Raises DefinitionError if a project becomes more important than a quota allows."""
-    former = {each.name: each.spec["tier"] for each in before if each.kind == "Project"}
+    former = _tiers(before)
     quotas = [resource for resource in after if resource.kind == "Quota"]
-    for project in (each for each in after if each.kind == "Project"):
-        name, tier = project.name, project.spec["tier"]
+    for name, tier in _tiers(after).items():
         for address, quota in quotas_of(quotas, name).items():
             if quota.tier is not None and tier < min(quota.tier, former.get(name, 4)):
                 raise DefinitionError(
@@ -76,10 +77,31 @@ def over(resources: Sequence[Resource]) -> Iterator[str]:
         yield f"{has}, {excess.address} allows fewer"
 
 
-def _amounts(resources: Iterable[Resource]) -> _Amounts:
+def _tiers(resources: Iterable[Resource]) -> dict[str, int]:
+    """The tier of each project. One that serves models without a Project has the default."""
+    tiers: dict[str, int] = {}
+    for resource in resources:
+        if resource.kind == "Project":
+            tiers[resource.name] = resource.spec["tier"]
+        elif resource.kind in ("Chain", "Deployment"):
+            tiers.setdefault(resource.project, USUAL_TIER)
+    return tiers
+
+
+def _default_monitors(resources: Sequence[Resource]) -> set[str]:
+    """The addresses of the monitors that the platform adds, at most one for each deployed model."""
+    deployed = {each.spec["family"] for each in resources if each.kind == "Deployment"}
+    by_family = {each.spec["family"]: each.address for each in resources if is_own(each)}
+    return {address for family, address in by_family.items() if family in deployed}
+
+
+def _amounts(resources: Sequence[Resource]) -> _Amounts:
     """How many of each kind the projects have; streams have as many actors as partitions."""
     amounts: _Amounts = Counter()
+    free = _default_monitors(resources)
     for resource in resources:
+        if resource.address in free:
+            continue
         if word := _WORDS.get(resource.kind):
             amounts[resource.project, word] += 1
         if isinstance(source := resource.definition, Source) and source.stream:

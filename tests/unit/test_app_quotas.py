@@ -12,6 +12,7 @@ from tests.conftest import Tondo
 from tests.released_home import unpacked
 from tondo.app.access.roles import EVERYWHERE, Role
 from tondo.app.control.catalog import Catalog, Put
+from tondo.app.control.own_monitors import monitors_to_change
 from tondo.app.control.plan import plan
 from tondo.app.control.resources import Resource, Stored, make, of_definition
 from tondo.app.control.runs import run_status
@@ -180,3 +181,21 @@ def test_a_quota_shows_what_is_used(platform: Platform) -> None:
         "books": {"project": "books", "deployments": 1, **none},
         project: {**none, "project": project, "deployments": 1, "trainings": 1, "cpuHours": 1.5},
     }
+
+
+def test_a_project_without_a_project_resource_has_the_default_tier() -> None:
+    """So that leaving out project.yaml does not get around a quota."""
+    with pytest.raises(DefinitionError, match=r"may have tier 4 at best \(Quota/teams\), not 3"):
+        plan(_stored(_quota(tier=4)), _deployments(1))
+
+
+def test_default_monitors_take_no_quota() -> None:
+    """The platform adds them, and removes one when the project declares its own."""
+    (deployment,) = _deployments(1)
+    (default,) = (change.resource for change in monitors_to_change([deployment], []))  # type: ignore[union-attr]
+    current = _stored(_quota(monitors=1), deployment, default)
+    own = [replace(default, name=name, labels={}) for name in ("one", "two")]
+    assert not plan(current, own[:1]).empty
+    for too_many in (own, [replace(each, labels=default.labels) for each in own]):
+        with pytest.raises(DefinitionError, match="may have 1 monitors"):
+            plan(current, too_many)
