@@ -48,6 +48,15 @@ class OverItsShare(Overloaded):
     """One model has as many requests in flight as it may have."""
 
 
+class OverQuota(ServingError):
+    """The project's quota has no room for the request, but may have after ``retry_after_s``."""
+
+    def __init__(self, what: str, hint: str = "", retry_after_s: int = 1) -> None:
+        super().__init__(what, hint)
+        self.args = (what, hint, retry_after_s)
+        self.retry_after_s = retry_after_s
+
+
 class PackageRefused(ServingError, DamagedData):
     """A package failed its digest check or trial load. The previous version continues to serve."""
 
@@ -60,6 +69,7 @@ __all__ = [
     "Forbidden",
     "NotFound",
     "OverItsShare",
+    "OverQuota",
     "Overloaded",
     "PackageRefused",
     "ServingError",

@@ -12,8 +12,10 @@ import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.data_usage import TABLE_PROJECT
 from tondo.app.store.large_work import join_with, runner_for
 from tondo.app.store.retrieval import typed_file
+from tondo.app.store.storage_quota import StorageQuota
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.outputs import (
     SUFFIXES,
@@ -51,7 +53,8 @@ def predict_rows(
 
     ``spine`` and ``out`` are files or tables of the lake; ``format`` says how the file is written.
     ``part`` is the side of two towers to take the vectors of. Raises BadInput or NotFound, and
-    Conflict if the table already has the predictions of this run; then nothing is written.
+    Conflict if the table already has the predictions of this run, or the quota has no room for
+    them; then nothing is written.
     """
     if not _RUN.fullmatch(run):
         raise BadInput(f"{run!r} is not a valid run id", "Use letters, digits, dots and dashes.")
@@ -82,8 +85,10 @@ def predict_rows(
         count = _predict(platform, model, joined, target, advance)
         if is_table:
             predictions = pq.read_table(target)
+            quota = StorageQuota.of_resource(platform, "ModelFamily", version.family)
+            quota.check_tables([predictions])
             lake.create(TableSpec(out, predictions.schema.remove_metadata()))
-            lake.append(out, predictions, digest=run)
+            lake.append(out, predictions, digest=run, summary={TABLE_PROJECT: quota.project})
     return {
         "out": out,
         "rows": count,

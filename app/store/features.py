@@ -13,6 +13,7 @@ from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
 from tondo.app.store.large_work import ingest_files
 from tondo.app.store.online import to_materialize
+from tondo.app.store.storage_quota import StorageQuota
 from tondo.app.store.stream_ingest import ingest_stream
 from tondo.app.times import read_moment
 from tondo.features.dtypes import DType
@@ -52,12 +53,14 @@ def put_in(
 
     With ``span``, they replace the table's rows in that range of event time. ``format`` says how
     the files are written. ``toMaterialize`` names the online views that do not include the new rows
-    yet.
+    yet. Raises Conflict if the project's quota has no room for them.
     """
     source = library.source(platform.called("Source", name))
     needed = _needed(library, source)
     if stream:
         return ingest_stream(platform, source, files, again, advance, format, needed)
+    quota = StorageQuota.of_resource(platform, "Source", source.name)
+    quota.check_ingest(source, files, span, again, format=format, needed=needed)
     options: Data = {
         "clock": platform.clock,
         "progress": advance,

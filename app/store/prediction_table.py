@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import re
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -11,8 +10,9 @@ import pyarrow as pa
 
 from tondo.app.errors import NotFound
 from tondo.features.offline.lake import Lake, TableSpec
+from tondo.serving.prediction_logs.buffer import family_table
 
-_VARIANT = re.compile(r"_v[0-9a-f]{8}$")
+__all__ = ["LakePredictions", "family_table", "tables_of"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +59,3 @@ def tables_of(lake: Lake, table: str) -> list[str]:
     """All tables of a family's predictions: ``table`` and those with other columns."""
     names = lake.tables()
     return [name for name in names if table in (name, family_table(name))]
-
-
-def family_table(name: str) -> str:
-    """The first table of a family's predictions, given any of them."""
-    return _VARIANT.sub("", name)

@@ -12,7 +12,8 @@ from tondo.app.errors import BadInput
 from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.store.online import answered
-from tondo.app.streaming.event_intake import check_own
+from tondo.app.store.storage_quota import StorageQuota
+from tondo.app.streaming.event_sources import check_own
 from tondo.app.streaming.processors import processors_here, running_actor
 from tondo.features.offline.ingest import open_rows
 from tondo.features.offline.open_schema import Needed
@@ -37,7 +38,7 @@ def ingest_stream(
     """Appends files to the source's event log and waits until their rows are in the lake.
 
     The cluster's workers process them if it is up, else this process does. Raises BadInput for a
-    source without a stream, and the errors of ``append_files``.
+    source without a stream, Conflict if the quota has no room, and the errors of ``append_files``.
     """
     from tondo.features.stream.intake import append_files
 
@@ -47,10 +48,13 @@ def ingest_stream(
     lake, cluster = platform.lake(), platform.cluster()
     source, opened, left_out = open_rows(lake, source, files, format, needed)
     folder = platform.home.log / str(source.stream) / "files"
+    admit = StorageQuota.of_resource(platform, "Source", source.name).check_files
     before = _brought_in(platform, source)
     with closing(_log(platform, source)) as log:
         written: Any = log if cluster is None else ForwardedLog(log, cluster, source.name)
-        done = append_files(written, source, opened, folder, again=again, progress=advance)
+        done = append_files(
+            written, source, opened, folder, again=again, progress=advance, admit=admit
+        )
     advance("landing", 0, 0)
     after = _brought_in(platform, source)
     counts = {outcome: after[outcome] - before[outcome] for outcome in OUTCOMES}

@@ -11,10 +11,13 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from tondo.app.errors import Conflict, NotFound, Unavailable
+from tondo.app.control.data_quotas import Addition
+from tondo.app.control.resources import Stored
+from tondo.app.errors import Conflict, Unavailable
 from tondo.app.platform.compose import Platform, platform_at
+from tondo.app.streaming.event_quota import EventQuotas
+from tondo.app.streaming.event_sources import check_own, check_streamed
 from tondo.app.streaming.processors import node_id, streamed_source
-from tondo.features.naming import did_you_mean
 from tondo.features.reading.column import Remarks
 from tondo.features.sources import Source
 from tondo.features.stream.intake import placed_rows
@@ -45,22 +48,34 @@ class EventIntake:
     _logs: dict[tuple[str, int], _Opened] = field(default_factory=dict)
     _sources: dict[str, tuple[int, Source]] = field(default_factory=dict)
     _mutex: threading.Lock = field(default_factory=threading.Lock)
+    _quotas: EventQuotas = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._quotas = EventQuotas(self.platform)
 
     def push(self, source: str, body: bytes, lines: bool) -> dict[str, Any]:
         """Appends the events of a request body; returns their number and first offset by partition.
 
         If clocks changed during a local time, ``remarks`` says how it was read. Raises NotFound for
-        an unknown source and BadInput for events that do not match its schema, before anything is
-        appended; Unavailable or Conflict if the log cannot be written.
+        an unknown source, BadInput for events that do not match its schema, and the errors of
+        ``EventQuotas.admitted``, before anything is appended; Unavailable or Conflict if the log
+        cannot be written.
         """
-        definition = self._source(source)
+        with self.platform.catalog() as catalog:
+            stored = catalog.get("Source", source)
+            project = stored.resource.project
+            quotas = self._quotas.of(catalog, project)
+        definition = self._definition(stored)
         check_own(definition)
         ahead = self.platform.settings.lake.future_tolerance_s * _SECOND
         events = read_events(body, lines=lines)
         remarks = Remarks()
         rows = typed_events(definition, events, self.platform.clock.now() + ahead, remarks)
         placed = placed_rows(definition, rows, definition.partitions)
-        with self._opened(definition) as appenders:
+        with (
+            self._quotas.admitted(project, quotas, Addition(len(events), len(body))),
+            self._opened(definition) as appenders,
+        ):
             appended = _appended(appenders, placed)
         answer = {"stream": definition.stream, "events": len(events), "partitions": appended}
         return answer | ({"remarks": list(remarks.texts())} if remarks.counts else {})
@@ -87,22 +102,22 @@ class EventIntake:
             closed = [self._logs.pop(name) for name in idle]
         for one in closed:
             one.log.close()
+        self._quotas.close_idle()
 
     def _source(self, name: str) -> Source:
         """The current definition of a source, with its schema."""
         with self.platform.catalog() as catalog:
             stored = catalog.get("Source", name)
+        return self._definition(stored)
+
+    def _definition(self, stored: Stored) -> Source:
+        name = stored.resource.name
         version, source = self._sources.get(name, (0, None))
         if source is None or version != stored.version:
             library = self.platform.library()
             source = library.source(name)
-            if source.stream is None:
-                streams = [s.name for s in library.sources() if s.stream is not None]
-                raise NotFound(
-                    f"source {name!r} has no stream",
-                    did_you_mean(name, streams, "streamed sources"),
-                )
-            streamed_source(library, source.stream)
+            check_streamed(source)
+            streamed_source(library, str(source.stream))
             if source.schema is not None:  # otherwise its table may still be created
                 self._sources[name] = (stored.version, source)
         return source
@@ -131,12 +146,6 @@ class EventIntake:
             with self._mutex:
                 opened.users -= 1
                 opened.used = True
-
-
-def check_own(source: Source) -> None:
-    """Raises Conflict for a source whose events come from a topic."""
-    if source.topic is not None:
-        raise Conflict(f"the events of {source.name} come from {source.topic}", "Send them there.")
 
 
 class EventWriter(EventIntake):

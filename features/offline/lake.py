@@ -27,6 +27,7 @@ class Snapshot:
 
     ``at`` is the time of the commit and ``until`` that of the next one (None for the latest), both
     in UTC µs. ``kind`` is what the commit did: ``append``, ``replace`` or ``compact``.
+    ``digest`` is the one that it was committed with.
     """
 
     id: int
@@ -37,6 +38,7 @@ class Snapshot:
     bytes: int = 0
     tags: tuple[str, ...] = ()
     until: int | None = None
+    digest: str = ""
 
 
 @dataclass(frozen=True, slots=True)

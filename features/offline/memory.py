@@ -69,6 +69,7 @@ class _Table:
                 self.snapshots[id].num_rows,
                 summary.get(KIND, "append"),
                 tags=tuple(sorted(tag for tag, tagged in self.tags.items() if tagged == id)),
+                digest=" ".join(digests_of(summary)),
             )
             for id, summary in self.summaries.items()
         ]

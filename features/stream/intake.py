@@ -69,10 +69,12 @@ def append_files(
     *,
     again: bool = False,
     progress: Progress | None = None,
+    admit: Callable[[Sequence[TypedRows]], None] = lambda files: None,
 ) -> Appended:
     """Appends the files' rows to the log, each to its partition.
 
     ``folder`` records the files; those that are already in the log are skipped, unless ``again``.
+    ``admit`` may refuse the new files by raising an error; an interrupted one is always finished.
     Raises the same errors as ``ingest`` for a file that does not match the source, before anything
     is appended, and Conflict if another process is appending.
     """
@@ -83,6 +85,7 @@ def append_files(
         todo = {last.digest: (rows, last) for rows, last in tries if again or last.state != "done"}
         total = sum(table.num_rows for rows, _ in todo.values() for table in rows.tables())
         remarks = sum((rows.remarks for rows, _ in todo.values()), Remarks()).texts()
+        admit([rows for rows, last in todo.values() if last.state != "begun"])
         done = 0
         for rows, last in todo.values():
             this = _begun(folder, log, last)

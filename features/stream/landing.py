@@ -8,6 +8,7 @@ processes land the same partition, one of them fails.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain
@@ -16,8 +17,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.offline.ingest import dead_letter_table
-from tondo.features.offline.lake import MARK, OFFSET, Lake, TableSpec, source_table
+from tondo.features.offline.ingest import dead_letter_name, dead_letter_table
+from tondo.features.offline.lake import MARK, OFFSET, Lake, Snapshot, TableSpec, source_table
 from tondo.features.sources import Source
 from tondo.features.stream.screen import Block
 
@@ -29,6 +30,8 @@ Events are freed without it, and scanning them took a fifth of a worker's time.
 """
 Judge = Callable[[int, int], Block | None]
 """Returns judged events from an offset on, up to a limit; None at the end."""
+_DIGEST = re.compile(r".+/\d+/\d+")
+"""The digest of landed events: stream, partition and first offset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +66,7 @@ class Lander:
         self._rows = source_table(source)
         self._letters = dead_letter_table(source)
         self._place = f"{source.stream}/{partition}"
-        self._mark = f"{MARK}{source.stream}.{partition}"
+        self._mark = _mark_of(source, partition)
         self._judge = judge
 
     def marked(self, known: Landed) -> Landed:
@@ -130,6 +133,25 @@ class Lander:
         if table.name not in self._lake.tables():
             return 0
         return int(self._lake.describe(table.name).summary.get(self._mark, 0))
+
+
+def is_landing(snapshot: Snapshot) -> bool:
+    """Whether a snapshot added events from a log, as opposed to rows from elsewhere."""
+    return _DIGEST.fullmatch(snapshot.digest) is not None
+
+
+def landed_offsets(lake: Lake, source: Source) -> list[int]:
+    """For each partition, the end of the last events that the table or the dead letters got."""
+    tables = {source.table, dead_letter_name(source)}.intersection(lake.tables())
+    summaries = [lake.describe(name).summary for name in tables]
+    return [
+        max((int(summary.get(_mark_of(source, partition), 0)) for summary in summaries), default=0)
+        for partition in range(source.partitions)
+    ]
+
+
+def _mark_of(source: Source, partition: int) -> str:
+    return f"{MARK}{source.stream}.{partition}"
 
 
 def _further(one: Landed, other: Landed) -> Landed:

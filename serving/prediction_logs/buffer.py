@@ -8,6 +8,7 @@ and counted, so that the log never delays an answer.
 from __future__ import annotations
 
 import logging
+import re
 import threading
 import zlib
 from collections import deque
@@ -25,6 +26,7 @@ _log = logging.getLogger("tondo.serving")
 _HASHES = 1 << 32
 _BATCH = 8_192
 LOG_PREFIX = "lake.predictions_"
+_VARIANT = re.compile(r"_v[0-9a-f]{8}$")
 
 
 @dataclass(slots=True)
@@ -163,6 +165,11 @@ class BufferedLog:
 def table_name(family: str) -> str:
     """The lake table of a family's predictions."""
     return LOG_PREFIX + "".join(c if c.isalnum() else "_" for c in family)
+
+
+def family_table(name: str) -> str:
+    """The first table of a family's predictions, given any of them."""
+    return _VARIANT.sub("", name)
 
 
 def _by_model(gathered: list[_Record]) -> list[list[_Record]]:

@@ -19,6 +19,7 @@ from tondo.serving.errors import (
     Forbidden,
     OverItsShare,
     Overloaded,
+    OverQuota,
     TooLarge,
     Unauthorized,
     WrongMethod,
@@ -34,6 +35,7 @@ _STATUS: tuple[tuple[type[TondoError], int, str], ...] = (
     (TooLarge, 413, "Content Too Large"),
     (DeadlinePassed, 504, "Deadline Passed"),
     (OverItsShare, 429, "Too Many Requests"),
+    (OverQuota, 429, "Too Many Requests"),
     (Overloaded, 503, "Overloaded"),
     (NotFound, 404, "Not Found"),
     (Conflict, 409, "Conflict"),
@@ -62,7 +64,7 @@ def headers_of(error: Exception) -> tuple[tuple[bytes, bytes], ...]:
         return ((b"www-authenticate", b"Bearer"),)
     if isinstance(error, WrongMethod):
         return ((b"allow", error.allowed.encode()),)
-    if isinstance(error, Unavailable):
+    if isinstance(error, Unavailable | OverQuota):
         return ((b"retry-after", b"%d" % getattr(error, "retry_after_s", 1)),)
     return ()
 

@@ -85,9 +85,9 @@ def test_one_bad_event_refuses_all(platform: Platform) -> None:
     assert (log.end(0), log.end(1)) == (0, 0)
 
 
-@pytest.mark.parametrize(("source", "told"), [("tap", "Did you mean taps"), ("still", "taps")])
+@pytest.mark.parametrize(("source", "told"), [("tap", "Did you mean taps"), ("still", "stream=")])
 def test_a_source_that_takes_no_events(platform: Platform, source: str, told: str) -> None:
-    """Says which ones do."""
+    """Names a similar source, or says how to give this one a stream."""
     with pytest.raises(NotFound) as caught:
         push(EventIntake(platform), taps(1), source)
     assert told in caught.value.hint

@@ -1,0 +1,142 @@
+"""Decides whether a project's ``rows_per_day`` and ``stored_gb`` have room for more data."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+
+from tondo.app.control.quotas import quotas_of
+from tondo.app.control.resources import Resource
+from tondo.app.control.specs import QuotaSpec
+from tondo.features.durations import DAY, MINUTE, SECOND
+
+GB = 1_000_000_000
+RAISE_QUOTA = "ask an operator to raise the quota"
+DataQuotas = Mapping[str, QuotaSpec]
+"""The quotas that limit a project's data, by address."""
+
+
+@dataclass(frozen=True, slots=True)
+class DataUsage:
+    """What a project had received and stored at the time ``at`` (UTC µs).
+
+    ``rows_since`` counts the rows received since a time. ``log_bytes`` is an estimate for events
+    that are not in the lake yet; they shrink when they get there.
+    """
+
+    at: int
+    rows_since: Callable[[int], int]
+    lake_bytes: int = 0
+    set_bytes: int = 0
+    log_bytes: int = 0
+
+    @property
+    def rows(self) -> int:
+        """The rows received in the 24 hours before ``at``."""
+        return self.rows_since(self.at - DAY)
+
+    @property
+    def bytes(self) -> int:
+        """All that counts towards ``stored_gb``."""
+        return self.lake_bytes + self.set_bytes + self.log_bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Addition:
+    """Rows to add, and their stored size in bytes if it is known."""
+
+    rows: int = 0
+    bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """Why data is refused.
+
+    ``wait_s`` is the time after which it may fit, or 0 if waiting does not help. Data that
+    ``is_too_large`` exceeds the daily limit by itself.
+    """
+
+    what: str
+    hint: str
+    wait_s: int = 0
+    is_too_large: bool = False
+
+
+def data_quotas_of(quotas: Iterable[Resource], project: str) -> DataQuotas:
+    """The quotas that limit the rows or the storage of a project."""
+    return {
+        address: quota
+        for address, quota in sorted(quotas_of(quotas, project).items())
+        if quota.stored_gb is not None or quota.rows_per_day is not None
+    }
+
+
+def refusal_of(
+    quotas: DataQuotas, project: str, usage: DataUsage, addition: Addition, now: int
+) -> Refusal | None:
+    """Why the addition does not fit, or None. Of several reasons, the one that lasts longest."""
+    refusals = [
+        refusal
+        for address, quota in quotas.items()
+        for refusal in (
+            _over_rows(quota.rows_per_day, address, project, usage, addition.rows, now),
+            _over_storage(quota.stored_gb, address, project, usage, addition.bytes),
+        )
+        if refusal is not None
+    ]
+    return max(refusals, key=lambda each: (not each.wait_s, each.wait_s), default=None)
+
+
+def _over_rows(
+    limit: int | None, address: str, project: str, usage: DataUsage, rows: int, now: int
+) -> Refusal | None:
+    if limit is None or not rows or usage.rows + rows <= limit:
+        return None
+    if limit == 0:
+        what = f"project {project} may not receive any rows ({address})"
+        return Refusal(what, f"{RAISE_QUOTA.capitalize()}.")
+    if rows > limit:
+        return Refusal(
+            f"{rows:,} rows are more than the {limit:,} per day of project {project} ({address})",
+            f"Waiting does not help. Send fewer rows, or {RAISE_QUOTA}.",
+            is_too_large=True,
+        )
+    wait_s = _seconds_until(usage, limit - rows, now)
+    hours, minutes = divmod(-(-wait_s // 60), 60)
+    return Refusal(
+        f"project {project} has received {usage.rows:,} of {limit:,} rows in the last 24 hours "
+        f"({address}), which leaves no room for {rows:,} more",
+        f"Try again in {f'{hours} h ' if hours else ''}{minutes} min, or {RAISE_QUOTA}.",
+        wait_s,
+    )
+
+
+def _seconds_until(usage: DataUsage, rows: int, now: int) -> int:
+    """How long until at most ``rows`` are left in the 24-hour window, rounded up to a minute."""
+    starts = range((usage.at - DAY) // MINUTE * MINUTE, now + 2 * MINUTE, MINUTE)
+    index = bisect_left(starts, True, key=lambda start: usage.rows_since(start) <= rows)
+    start = starts[min(index, len(starts) - 1)]
+    return max(-((now - DAY - start) // SECOND), 1)
+
+
+def _over_storage(
+    limit_gb: float | None, address: str, project: str, usage: DataUsage, size: int
+) -> Refusal | None:
+    # Data of unknown size needs at least one free byte.
+    if limit_gb is None or usage.bytes + max(size, 1) <= limit_gb * GB:
+        return None
+    places = "the lake and in training sets" if usage.set_bytes else "the lake"
+    what = f"project {project} has {_gb(usage.bytes)} of {limit_gb:,g} GB in {places} ({address})"
+    if size:
+        what += f", which leaves no room for {_gb(size)} GB more"
+    if usage.bytes - usage.log_bytes + max(size, 1) <= limit_gb * GB:
+        hint = f"Try again in a minute, when the latest events are compressed, or {RAISE_QUOTA}."
+        return Refusal(what, hint, MINUTE // SECOND)
+    hint = f"Waiting does not help. Remove old rows with keep= on a source, or {RAISE_QUOTA}."
+    return Refusal(what, hint)
+
+
+def _gb(size: int) -> str:
+    return f"{size / GB:,.1f}" if size >= GB else f"{size / GB:.2g}"

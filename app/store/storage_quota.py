@@ -1,0 +1,117 @@
+"""Applies ``rows_per_day`` and ``stored_gb`` to files, batch predictions and training sets."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.app.control.data_quotas import Addition, DataQuotas, data_quotas_of, refusal_of
+from tondo.app.errors import Conflict
+from tondo.app.platform.compose import Platform
+from tondo.app.platform.data_usage import SET_PROJECT, UsageMeter
+from tondo.features.durations import SECOND
+from tondo.features.offline.ingest import Range, Screen, open_intake
+from tondo.features.offline.join import Join, JoinReport
+from tondo.features.offline.known_rows import known_rows
+from tondo.features.offline.lake import Condition, Lake
+from tondo.features.plan import ServicePlan
+from tondo.features.reading.table import TypedRows
+from tondo.features.sources import Source
+
+
+@dataclass(frozen=True, slots=True)
+class StorageQuota:
+    """The limits on a project's data. Each check raises Conflict, and is free without a quota."""
+
+    platform: Platform
+    project: str
+    quotas: DataQuotas
+
+    @classmethod
+    def of(cls, platform: Platform, project: str) -> StorageQuota:
+        """The limits of a project."""
+        with platform.catalog() as catalog:
+            return cls(platform, project, data_quotas_of(catalog.resources("Quota"), project))
+
+    @classmethod
+    def of_resource(cls, platform: Platform, kind: str, name: str) -> StorageQuota:
+        """The limits of the project that has a resource."""
+        with platform.catalog() as catalog:
+            stored = catalog.find(kind, name)
+        return cls.of(platform, "" if stored is None else stored.resource.project)
+
+    def check(self, addition: Addition) -> None:
+        """Refuses an addition that does not fit."""
+        if not self.quotas:
+            return
+        with closing(UsageMeter(self.platform)) as meter:
+            usage = meter.measure(self.project)
+            refusal = refusal_of(self.quotas, self.project, usage, addition, usage.at)
+        if refusal is not None:
+            raise Conflict(refusal.what, f"{refusal.hint} Nothing was added.")
+
+    def check_tables(self, tables: Iterable[pa.Table]) -> None:
+        """Refuses rows that do not fit into the lake."""
+        if self.quotas and (addition := _size_of(tables)).rows:
+            self.check(addition)
+
+    def check_files(self, files: Sequence[TypedRows]) -> None:
+        """Refuses files of which not all rows fit."""
+        self.check_tables(table for file in files for table in file.tables())
+
+    def check_ingest(
+        self, source: Source, files: Sequence[Path], span: Range | None, again: bool, **reading: Any
+    ) -> None:
+        """Refuses files whose new rows do not fit. Those that replace rows in ``span`` are free.
+
+        ``reading`` has the ``format`` and the ``needed`` columns, as for ``ingest``.
+        """
+        if not self.quotas:
+            return
+        lake, is_whole = self.platform.lake(), again or span is not None
+        intake = open_intake(lake, source, files, again=is_whole, **reading)
+        tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
+        latest = self.platform.clock.now() + tolerance
+        screen = Screen(intake.source, latest, tolerance, intake.is_first)
+        with known_rows(lake, intake.source) as known:
+            valid = (screen.accept(table, "") for file in intake.todo for table in file.tables())
+            new = _size_of(valid if is_whole else map(known.fresh, valid))
+        rows = max(new.rows - (0 if span is None else _rows_within(lake, source, span)), 0)
+        rejected = _size_of(screen.dead)
+        if rows or rejected.rows:
+            self.check(Addition(rows, new.bytes * rows // max(new.rows, 1) + rejected.bytes))
+
+    def checked_join(self, join: Join) -> Join:
+        """A join for ``build_training_set`` that counts the set, or refuses it if it is too big."""
+
+        def checked(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
+            self.check(Addition())  # before minutes of work
+            report = join(plan, spine, out, **options)
+            self.check(Addition(bytes=Path(spine).stat().st_size + Path(out).stat().st_size))
+            Path(out).with_name(SET_PROJECT).write_text(self.project)
+            return report
+
+        return checked
+
+
+def _rows_within(lake: Lake, source: Source, span: Range) -> int:
+    time = source.event_time
+    within = [Condition(time, ">=", span[0]), Condition(time, "<", span[1])]
+    return int(lake.scan(source.table, columns=[time], where=within).num_rows)
+
+
+def _size_of(tables: Iterable[pa.Table]) -> Addition:
+    """The number of rows, and their size when compressed as in the lake."""
+    rows = size = 0
+    for table in tables:
+        if table.num_rows:
+            sink = pa.MockOutputStream()
+            pq.write_table(table, sink, compression="zstd")
+            rows, size = rows + table.num_rows, size + sink.size()
+    return Addition(rows, size)
