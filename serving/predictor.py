@@ -336,7 +336,7 @@ class Predictor:
             desired = self._loaded.models[name]
         except KeyError:
             if name in self._loaded.refused:
-                hint = "Run tondo why Deployment/… for the reason."
+                hint = "Run: tondo status"
                 raise DidNotLoad(f"model {name!r} did not load", hint) from None
             hint = near_names(name, list(self._loaded.models))
             raise UnknownModel(f"model {name!r} is not served", hint) from None

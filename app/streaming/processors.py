@@ -25,7 +25,7 @@ from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.sources import Source
-from tondo.serving.logs import log_as_json
+from tondo.serving.logs import label_lines, log_as_json
 
 if TYPE_CHECKING:
     from tondo.features.stream.log import EventLog
@@ -143,6 +143,7 @@ def definitions(platform: Platform) -> Defined:
 def build_processor(home: str, stream: str, partition: int) -> StreamProcessor:
     """Opens a partition's processor with the current definitions, in its worker's process."""
     log_as_json(logging.getLogger("tondo"))
+    label_lines(stream=stream)
     platform = platform_at(Path(home))
     defined = definitions(platform)
     source = streamed_source(defined.library, stream)

@@ -57,7 +57,8 @@ class Tally:
 class Evidence:
     """Collects what happens to the arms of one split; slower answers than ``late_us`` are late."""
 
-    def __init__(self, late_us: int = 0) -> None:
+    def __init__(self, late_us: int = 0, model: str = "") -> None:
+        self._model = model
         self._late_us = late_us
         self._tallies = defaultdict[str, Tally](Tally)
         self._scores = defaultdict[str, deque[float]](lambda: deque(maxlen=_SCORES))
@@ -81,7 +82,8 @@ class Evidence:
         tally = self._tallies[arm]
         tally.requests += 1
         if not tally.reason:
-            _log.error("a version beside others failed", exc_info=error, extra={"arm": arm})
+            about = {"model": self._model, "arm": arm}
+            _log.error("a version beside others failed", exc_info=error, extra=about)
         tally.fail(getattr(error, "what", f"{type(error).__name__}: {error}"))
 
     def compare(self, first: tuple[str, Sequence[Any]], second: tuple[str, Sequence[Any]]) -> None:

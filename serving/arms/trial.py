@@ -75,7 +75,7 @@ class Trial:
         self._since = since
         self._load = load
         self._assignment = Assignment(split)
-        self._evidence = Evidence(split.late_us)
+        self._evidence = Evidence(split.late_us, split.model)
         self._turns = ShadowTurns(shadows)
 
     def answer(
