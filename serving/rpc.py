@@ -132,7 +132,7 @@ class RpcServer:
         except Exception as error:
             code = _CODES.get(status_of(error)[0], grpc.StatusCode.INTERNAL)
             log_id = ("x-request-id", call.id)
-            await context.abort(code, reason_of(error)[:_LONGEST_REASON], (log_id,))
+            await context.abort(code, reason_of(error, call.id)[:_LONGEST_REASON], (log_id,))
 
 
 def _call(operation: ServedOperation, message: Any, context: Any) -> Call:

@@ -138,7 +138,7 @@ class _Stream:
                     first += len(group)
                     yield b"".join(map(_line, answers))
         except Exception as error:
-            yield _line(_problem(first, error))
+            yield _line(_problem(first, error, self._call.id))
 
     async def _answered(self, lines: Sequence[bytes], first: int) -> list[AnswerLine]:
         """The answers to some lines, of which ``first`` is the number of the first."""
@@ -240,6 +240,6 @@ def _line(answer: AnswerLine) -> bytes:
     return orjson.dumps(answer, option=orjson.OPT_APPEND_NEWLINE)
 
 
-def _problem(row: int, error: Exception) -> AnswerLine:
-    what, hint = message_of(error)
+def _problem(row: int, error: Exception, request_id: str = "") -> AnswerLine:
+    what, hint = message_of(error, request_id)
     return {"row": row, "status": status_of(error)[0], "detail": what, "hint": hint}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from functools import lru_cache
 
 import orjson
@@ -69,25 +70,23 @@ def headers_of(error: Exception) -> tuple[tuple[bytes, bytes], ...]:
     return ()
 
 
-def message_of(error: Exception) -> tuple[str, str]:
+def message_of(error: Exception, request_id: str = "") -> tuple[str, str]:
     """The message and hint of an error. Those of unexpected errors reveal no details."""
     if isinstance(error, TondoError):
         return error.what, error.hint
-    return (
-        "the request failed with an internal error",
-        "Look up this request id in the log for the reason.",
-    )
+    option = f" --request {shlex.quote(request_id)}" if request_id else ""
+    return "the request failed with an internal error", f"Run: tondo logs{option}"
 
 
-def reason_of(error: Exception) -> str:
+def reason_of(error: Exception, request_id: str = "") -> str:
     """The message and hint of an error in one line."""
-    return ". ".join(filter(None, message_of(error)))
+    return ". ".join(filter(None, message_of(error, request_id)))
 
 
 def problem_of(error: Exception, request_id: str) -> tuple[int, bytes]:
     """The status and body of the response to a failed request."""
     status, title = status_of(error)
-    detail, hint = message_of(error)
+    detail, hint = message_of(error, request_id)
     return status, orjson.dumps(
         {
             "type": "about:blank",
@@ -97,6 +96,6 @@ def problem_of(error: Exception, request_id: str) -> tuple[int, bytes]:
             "hint": hint,
             "request_id": request_id,
             # Clients of the Open Inference Protocol read their errors here.
-            "error": reason_of(error),
+            "error": reason_of(error, request_id),
         }
     )
