@@ -17,6 +17,7 @@ from tondo.app.control.resources import Resource
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.visibility import Visibility
 from tondo.app.errors import Conflict
+from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.loading import check_against_tables, load_path, unique
@@ -98,7 +99,11 @@ class PlannedChange:
 @contextmanager
 def change(platform: Platform, paths: Sequence[Path], who: str) -> Iterator[PlannedChange]:
     """Plans to apply the paths, and keeps the control plane open to do so."""
-    with changing(platform, *load(platform, paths), who) as planned:
+    folders = " ".join(path.resolve().name for path in paths)
+    with (
+        failure_on_record(platform, PLATFORM, "resources", "apply", folders),
+        changing(platform, *load(platform, paths), who) as planned,
+    ):
         yield planned
 
 
