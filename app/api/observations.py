@@ -7,6 +7,7 @@ from typing import Annotated
 from fastapi import Query, Request
 
 from tondo.app.access.roles import Role
+from tondo.app.api.own_metrics import own_lines
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.erasure.proof import proofs
@@ -24,17 +25,19 @@ from tondo.features.sources import Source
 routes = Routes("Observations")
 
 
-@routes.add("GET", "/metrics", Role.VIEWER)
-def metrics(request: Request, platform: Installed) -> Data:
-    """The platform's metrics of the last three hours, in steps of a minute."""
+@routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN)
+def metrics(request: Request, platform: Installed, who: Caller) -> Data:
+    """The platform's metrics of the last three hours, in steps of a minute.
+
+    Members get those of their streams, and their gateway costs.
+    """
     recent: RecentMetrics = request.app.state.metrics
-    now = platform.clock.now()
     return {
         name: [
             {"labels": line.labels, "points": [(written(at), value) for at, value in line.points]}
-            for line in recent.lines(name, now)
+            for line in lines
         ]
-        for name in recent.names
+        for name, lines in own_lines(recent, platform, who).items()
     }
 
 

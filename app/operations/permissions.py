@@ -10,6 +10,7 @@ from typing import Any
 
 from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
 from tondo.app.errors import NotFound
+from tondo.app.operations.own_quotas import limited_by_path
 from tondo.app.operations.subjects import families_in, projects_of, subject_of
 from tondo.app.platform.compose import Platform
 from tondo.serving.errors import Forbidden
@@ -94,6 +95,8 @@ def of_caller(platform: Platform, who: Identity) -> Platform:
 
 def seen(identity: Identity, platform: Platform, path: Mapping[str, str]) -> frozenset[str]:
     """The projects of the resources in a path. Raises NotFound if one is missing or hidden."""
+    if limited := limited_by_path(platform, identity, path):
+        return limited
     with hidden_as(identity, *subject_of(path)):
         projects = projects_of(platform, path)
         if not all(identity.may(Role.VIEWER, project) for project in projects):

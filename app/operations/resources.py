@@ -22,6 +22,7 @@ from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.models.runs import document
 from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.own_quotas import limited_projects
 from tondo.app.operations.permissions import Data, refuse_without, visible, without_names
 from tondo.app.operations.reach import Reach, role_for
 from tondo.app.operations.subjects import families_in, home_of
@@ -89,7 +90,9 @@ def list_resources(
     page = []
     for each in stored:
         home = home_of(each.resource, families)
-        if each.resource.name > after and project in ("", home) and who.may(Role.VIEWER, home):
+        homes = limited_projects(who, each.resource) or {home}
+        is_visible = any(project in ("", one) and who.may(Role.VIEWER, one) for one in homes)
+        if each.resource.name > after and is_visible:
             page.append(_shown(platform, who, each))
             if len(page) == limit:
                 break
