@@ -23,7 +23,6 @@ from tondo.app.platform.compose import Platform
 from tondo.app.store import online, outage_snapshots, retrieval, statistics
 from tondo.app.store.features import given_row, put_in, request_row
 from tondo.app.store.previews import preview_file
-from tondo.app.store.table_quota import refuse_full
 from tondo.app.times import read_as_of, read_duration, read_moment, read_span
 from tondo.features.library import Library
 from tondo.features.offline.dated_spine import Dates
@@ -183,7 +182,6 @@ def ingest(
         span = None if request.replace is None else read_span(request.replace)
         if span is not None and request.stream:
             raise BadInput("a stream cannot replace rows", "Leave out stream or replace.")
-    refuse_full(platform, source)
     return put_in(
         platform,
         library_for(platform, who, request.definitions),
@@ -213,7 +211,7 @@ def create_set(platform: Platform, who: Identity, request: NewSet, advance: Adva
             raise BadInput("a training set is made of the latest data", "Leave out as_of.")
         plan, rows = _joined(platform, who, request)
         splits = _splits(tuple(plan.key_columns), request)
-    created = retrieval.create_set(platform, plan, rows, splits, advance)
+    created = retrieval.create_set(platform, plan, rows, splits, advance, who)
     mark_set(platform, who, created["id"])
     return created
 
