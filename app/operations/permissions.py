@@ -36,7 +36,7 @@ def refuse_without(identity: Identity, role: Role, project: str) -> None:
         f"but has the {current.word} role"
     )
     if identity.name.startswith(KEY):
-        raise Forbidden(what, f"Ask an operator for a key with the {role.word} role in {project}.")
+        raise Forbidden(what, f"Ask an owner of {project} for a key with the {role.word} role.")
     member = f"{identity.name}: {role.word}"
     raise Forbidden(what, f'Ask an owner of {project} to add "{member}" to its members.')
 
@@ -60,7 +60,7 @@ def no_access(identity: Identity, role: Role) -> Forbidden:
 
 def _how_to_get(identity: Identity, role: Role) -> str:
     if identity.name.startswith(KEY):
-        return f"Ask an operator for a key with the {role.word} role in the project."
+        return f"Ask an owner of the project for a key with the {role.word} role."
     return f'Ask an owner of the project to add "{identity.name}: {role.word}" to its members.'
 
 

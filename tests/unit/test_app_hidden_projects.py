@@ -319,7 +319,7 @@ def test_every_form_of_suggestion_is_removed(kind: str) -> None:
 
 
 def test_a_refusal_names_the_missing_role_and_who_can_grant_it() -> None:
-    """Only operators create keys with a role, and only owners add members."""
+    """Owners grant roles in their own project, and operators all others."""
     for name, held, needed, project in product(
         ("key:ci", "eve@example.com"), Role, Role, ("shop", "hidden", EVERYWHERE)
     ):
@@ -331,5 +331,5 @@ def test_a_refusal_names_the_missing_role_and_who_can_grant_it() -> None:
         text = str(raised.value)
         assert needed.word in text
         assert "hidden" not in text
-        can_be_member = name != "key:ci" and project != EVERYWHERE and needed is not Role.OPERATOR
-        assert raised.value.hint.startswith("Ask an owner" if can_be_member else "Ask an operator")
+        is_in_project = project != EVERYWHERE and needed is not Role.OPERATOR
+        assert raised.value.hint.startswith("Ask an owner" if is_in_project else "Ask an operator")
