@@ -6,6 +6,7 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.ownership import OwnershipHistory
 from tondo.app.control.service import KEY
 from tondo.app.models.request import family_of
+from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.permissions import Data
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_moment
@@ -36,7 +37,7 @@ def own_entries(platform: Platform, who: Identity, entries: list[Data]) -> list[
         role = Role.OWNER if subject.startswith(f"{KEY}/") else Role.VIEWER
         return bool(project) and who.may(role, project)
 
-    return list(filter(is_visible, entries))
+    return [as_seen_by(who, entry) for entry in entries if is_visible(entry)]
 
 
 def _project_of(history: OwnershipHistory, subject: str, at: int) -> str:

@@ -136,6 +136,31 @@ def test_members_do_not_read_the_errors_of_others(platform: Platform, client: An
     ]
 
 
+def test_a_key_that_is_not_made_is_not_listed_as_granted(
+    platform: Platform, client: Any, tondo: Tondo
+) -> None:
+    """It has one row, although both the operation and the key's own code see the error."""
+    body = {"name": "never", "role": "operator", "projects": ["shop"]}
+    assert client.post(
+        "/api/v1/keys", json=body, headers=bearer(platform, "o", "operator")
+    ).is_error
+    client.app.state.refusals.write()
+    (line,) = [line for line in tondo("audit").out.splitlines() if "key:o" in line]
+    assert ("failed" in line, "never" in line) == (True, True)
+
+
+@pytest.mark.thorough
+def test_background_work_records_its_refusal_once(platform: Platform, client: Any) -> None:
+    """With the caller as its actor, however often they ask for the result."""
+    bob = bearer(platform, "bob", "owner", "garden")
+    body = {"features": "spending:*", "from": "2013-01-01Z", "until": "2013-01-02Z"}
+    work = client.post("/api/v1/joins", json=body, headers=bob).json()["work"]
+    for _ in range(2):
+        assert client.get(f"/api/v1/work/{work}?wait=60", headers=bob).status_code in (403, 404)
+    client.app.state.refusals.write()
+    assert counted(platform) == {("key:bob", "/api/v1/joins"): 1}
+
+
 def test_the_console_and_websockets_record_refusals(platform: Platform, client: Any) -> None:
     """A browser that is only asked to sign in is no refusal. An expired key is named."""
     assert client.get(f"{HOME}/deployments").status_code == 303
