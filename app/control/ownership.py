@@ -39,7 +39,8 @@ def projects_by_subject(resources: Iterable[Resource]) -> dict[str, str]:
     for resource in resources:
         for subject in served_subjects(resource):
             projects[subject].add(resource.project)
-    return {subject: owners.pop() for subject, owners in projects.items() if len(owners) == 1}
+    sole = {subject: owners.pop() for subject, owners in projects.items() if len(owners) == 1}
+    return {subject: project for subject, project in sole.items() if project}
 
 
 class _Period(NamedTuple):
