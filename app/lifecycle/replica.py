@@ -18,6 +18,7 @@ from tondo.app.lifecycle.replica_refusals import send_refusals
 from tondo.app.platform.cluster import NAMESPACE
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.settings import Settings
+from tondo.app.streaming.event_sources import CheckedEvents
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
@@ -97,7 +98,7 @@ class Loader:
         """A verified package with its runtime, warm. Raises NotFound or DamagedData."""
         package = load_package(self.locate(desired), desired.digest)
         runtime = package.open_runtime()
-        package.warm(runtime)
+        sample = package.warm(runtime)
         features = self._features(package.plan)
         manifest = package.manifest
         loaded = LoadedModel(
@@ -114,6 +115,7 @@ class Loader:
             prepare_many=package.prepare_many,
             kinds=kinds_of(package.plan, manifest.columns) if package.has_own_code else {},
             trouble=runtime.trouble,
+            check=partial(runtime.check, sample),
         )
         if self.inputs is None:
             return loaded
@@ -173,8 +175,9 @@ def build_replica(home: str, place: Whose) -> Replica:
 
     if place == TIERS[-1]:
         os.nice(_LOW_PRIORITY)
-    events = RayEvents(EVENTS, NAMESPACE)
-    return make_replica(platform_at(Path(home)), RayExporter(), events, place)
+    platform = platform_at(Path(home))
+    events = CheckedEvents(platform, RayEvents(EVENTS, NAMESPACE))
+    return make_replica(platform, RayExporter(), events, place)
 
 
 def make_replica(
