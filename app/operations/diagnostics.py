@@ -26,10 +26,10 @@ def doctor(platform: Platform, who: Identity) -> list[Data]:
     """Checks the installation and suggests fixes; for members, what their projects depend on."""
     if who.may(Role.OPERATOR, EVERYWHERE):
         return [finding.data() for finding in examine(platform)]
-    from tondo.app.operations.running import alerts  # loads much that the status does not need
+    from tondo.app.operations.overview import needed  # loads much that the status does not need
 
     rows = own_rows(platform, who, processes(platform))
-    return [finding.data() for finding in findings(rows, alerts(platform, who))]
+    return [finding.data() for finding in findings(rows, needed(platform, who))]
 
 
 @operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)

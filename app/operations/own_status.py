@@ -38,8 +38,8 @@ def own_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list[Row
     return shown
 
 
-def findings(rows: Sequence[Row], alerts: Sequence[Data]) -> Iterator[Finding]:
-    """A finding for each row of the status, and for each alert that is still open."""
+def findings(rows: Sequence[Row], problems: Sequence[Data]) -> Iterator[Finding]:
+    """A finding for each row of the status, and for each problem that needs attention."""
     for row in rows:
         state, found = _state(row), f"desired: {row.desired}, running: {row.running}"
         if state == OK:
@@ -50,9 +50,8 @@ def findings(rows: Sequence[Row], alerts: Sequence[Data]) -> Iterator[Finding]:
             yield Finding(row.process, state, f"{found}; {row.why}", "Run: tondo logs")
         else:
             yield Finding(row.process, state, found, row.why)
-    for alert in alerts:
-        if alert["ended"] is None:
-            yield Finding(alert["resource"], BROKEN, alert["text"], alert["hint"])
+    for each in problems:
+        yield Finding(f"{each['kind']}/{each['name']}", BROKEN, each["text"], each["hint"])
 
 
 def _state(row: Row) -> str:
