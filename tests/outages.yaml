@@ -68,3 +68,18 @@ tests:
             exp_annotations:
               summary: No replica reports its load
               runbook: docs/troubleshooting.md#requests-fail
+
+  - name: A replica fails to load a model once, before its counter was ever scraped
+    interval: 1m
+    input_series:
+      - {series: 'ray_tondo_model_cache_total{event="failures", WorkerId="a"}', values: _x20 1x60}
+    alert_rule_test:
+      - {eval_time: 15m, alertname: TondoModelDoesNotLoad, exp_alerts: []}
+      - eval_time: 25m
+        alertname: TondoModelDoesNotLoad
+        exp_alerts:
+          - exp_labels: {severity: ticket, event: failures, WorkerId: a}
+            exp_annotations:
+              summary: A replica could not load a model
+              runbook: docs/troubleshooting.md#a-new-version-is-not-served
+      - {eval_time: 40m, alertname: TondoModelDoesNotLoad, exp_alerts: []}

@@ -109,6 +109,7 @@ class ControlActor:
             return 0.0 if done else time.thread_time() - computed
         except Exception as error:
             self._failures += 1
+            self._actions.inc(1, {"action": "Failure"})
             self._last_failure = "".join(traceback.format_exception_only(error)).strip()
             took = round(time.monotonic() - started, 3)
             _log.error("step failed", exc_info=error, extra={"seconds": took})

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, get_args
 
 from tondo.app.control.policies import deployed_models, projects_in
-from tondo.app.control.progress import ROLLED_BACK, ROLLING_BACK, progress_of
 from tondo.app.control.resources import Stored
 from tondo.app.control.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.app.control.version_facts import AlertKind
-from tondo.features.durations import DAY
+from tondo.app.errors import TondoError
+from tondo.features.durations import DAY, MINUTE
 
 FAST = 14.4
 """The burn rate that raises an alert: one hour of it uses 2% of the error budget."""
@@ -19,6 +19,17 @@ FAST = 14.4
 
 OutageKind = Literal["replicas", "store", "stream", "catalog", "door", "disk"]
 """The kinds of alerts on parts of the platform itself."""
+AutomationKind = Literal["materialization", "training"]
+"""The kinds of alerts on work that a schedule or rule started."""
+PAUSES: Mapping[str, int] = {
+    **dict.fromkeys(get_args(OutageKind), 10 * MINUTE),
+    "budget": RECENT,
+    "late": RECENT,
+    "spent": DAY,
+}
+"""The ``pause`` of the kinds of alerts that have one."""
+NOT_YET = "no result yet"
+"""Why something is unknown just after a start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,38 +41,54 @@ class Alert:
     """
 
     resource: str
-    kind: AlertKind | OutageKind | Literal["rule"]
+    kind: AlertKind | OutageKind | AutomationKind | Literal["check", "rule"]
     text: str
     hint: str = ""
     version: int = 0
     pause: int = 0
 
 
-def alerts_in(
-    stored: Sequence[Stored], hour: Mapping[str, Counts], month: Callable[[str], Counts]
-) -> list[Alert]:
-    """All alerts, given deployments, monitors and projects.
+@dataclass(frozen=True, slots=True)
+class Unknown:
+    """A check has no result for a resource, or for any if that is empty.
 
-    ``hour`` has the requests of the last hour by model, ``month`` returns those of the ``WINDOW``.
+    Its alerts neither begin nor end. ``why`` says what went wrong, and is empty if the check only
+    waits, as during a grace period.
     """
-    drifts, rollouts = [], []
-    for status, resource in ((each.status, each.resource) for each in stored):
-        if resource.kind == "Monitor" and (text := status.detail.get("alert")):
+
+    resource: str = ""
+    why: str = ""
+
+
+Finding = Alert | Unknown
+
+
+def failure_of(error: Exception, resource: str = "") -> Unknown:
+    """The finding of a check that raised an error."""
+    why = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
+    return Unknown(resource, why.partition("\n")[0] or type(error).__name__)
+
+
+def drift_alerts(monitors: Iterable[Stored]) -> Iterator[Finding]:
+    """What the last conclusive check of each monitor found, and which checks have failed since."""
+    for monitor in monitors:
+        resource, detail = monitor.resource, monitor.status.detail
+        if text := detail.get("alert"):
             hint = f"Run: tondo monitor check {resource.name}"
-            drifts.append(Alert(resource.address, "drift", text, hint))
-        ready = status.condition("Ready")
-        if status.phase in (ROLLING_BACK, ROLLED_BACK) and ready is not None:
-            target = progress_of(status).target
-            version = target.version if target else 0
-            alert = Alert(resource.address, "rollout", ready.message, ready.hint, version)
-            rollouts.append(alert)
-    return [*drifts, *rollouts, *_budgets(stored, hour, month)]
+            yield Alert(resource.address, "drift", text, hint)
+        if problem := detail.get("problem"):
+            yield Unknown(resource.address, problem)
 
 
-def _budgets(
-    stored: Sequence[Stored], hour: Mapping[str, Counts], month: Callable[[str], Counts]
+def budget_alerts(
+    stored: Sequence[Stored], hour: Mapping[str, Counts], month: Mapping[str, Counts]
 ) -> Iterator[Alert]:
+    """The alerts on service levels, given deployments and projects.
+
+    ``hour`` has the requests of the last hour by model, ``month`` those of the ``WINDOW``.
+    """
     failing = {model for model, counts in hour.items() if counts.failed or counts.is_slow}
+    failing |= {model for model, counts in month.items() if counts.failed}
     if not failing:
         return  # checking thousands of deployments takes time
     resources = [each.resource for each in stored]
@@ -69,23 +96,24 @@ def _budgets(
     for model, (resource, _) in deployed_models(resources).items():
         if model not in failing:
             continue
-        counts, promised = hour[model], projects[resource.project].slo.availability
+        counts, promised = hour.get(model, Counts()), projects[resource.project].slo.availability
+        hint = f"Run: tondo slo {resource.project}".strip()
         rate = spent(counts, promised) or 0
         if rate >= FAST:
             text = (
                 f"{counts.failed:,} of {counts.requests:,} requests failed in the last hour, "
                 f"{rate:.0f} times as many as the promised {promised:.6g} allows"
             )
-            yield Alert(resource.address, "budget", text, "Run: tondo slo", pause=RECENT)
+            yield Alert(resource.address, "budget", text, hint, pause=PAUSES["budget"])
         if counts.is_slow:
             share = f"{counts.late / counts.answered:.0%} of {counts.answered:,} answers"
             promised_ms = f"the promised {projects[resource.project].slo.p99_ms:g} ms"
             text = f"{share} in the last hour took longer than {promised_ms}"
-            yield Alert(resource.address, "late", text, "Run: tondo slo", pause=RECENT)
-        whole = month(model)
+            yield Alert(resource.address, "late", text, hint, pause=PAUSES["late"])
+        whole = month.get(model, Counts())
         if is_spent(whole, promised):
             text = (
                 f"the error budget is spent: {whole.failed:,} of {whole.requests:,} requests in "
                 f"{WINDOW // DAY} days failed, more than the promised {promised:.6g} allows"
             )
-            yield Alert(resource.address, "spent", text, "Run: tondo slo", pause=DAY)
+            yield Alert(resource.address, "spent", text, hint, pause=PAUSES["spent"])

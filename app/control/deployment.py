@@ -3,6 +3,7 @@
 ``Pending → Validating → Staging → Steady ⇄ Degraded``. If a candidate is rejected, the last good
 version keeps serving (``Degraded``). If the replicas cannot load it, it is rolled back
 (``RollingBack → RolledBack``). If the target changes during a rollout, it is ``Superseded``.
+A timeout is no verdict on the candidate, so it is retried with backoff.
 
 With a rollout in stages, the candidate is first served beside the current version:
 ``Staging → Shadow → Canary → Promoting → Steady``. It is rolled back if it does worse. People can
@@ -14,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from tondo.app.control import rollout_hints as hints
 from tondo.app.control.progress import (
     DEGRADED,
     INCONCLUSIVE,
@@ -32,6 +34,7 @@ from tondo.app.control.progress import (
     Verdict,
     enter,
 )
+from tondo.app.control.retries import backoff, is_timeout
 from tondo.app.control.rollout import Decision, Next, Stage, Stop, decide, stage_at
 from tondo.app.control.specs import RolloutSpec
 from tondo.app.errors import Conflict
@@ -85,8 +88,8 @@ def advance(
         progress = replace(progress, generation=deployment.generation, began=now)
     if isinstance(target, str):
         phase = DEGRADED if progress.serving else PENDING
-        hint = f"Promote a version: tondo models promote {deployment.family}:VERSION"
-        bare = replace(progress, target=None, verdict=None, stage=-1)
+        hint = hints.without_version(deployment.family, deployment.reference)
+        bare = replace(progress, target=None, verdict=None, stage=-1, retries=0)
         return enter(bare, phase, now, target, hint=hint)
     if progress.target != target:
         return _retarget(progress, target, now)
@@ -108,7 +111,7 @@ def advance(
 
 
 def _retarget(progress: Progress, target: Candidate, now: int) -> Progress:
-    moved = replace(progress, target=target, verdict=None, stage=-1)
+    moved = replace(progress, target=target, verdict=None, stage=-1, retries=0)
     is_in_flight = progress.stage >= 0 or progress.phase in (VALIDATING, STAGING, PROMOTING)
     if is_in_flight and progress.target is not None:
         message = f"version {progress.target.version} was superseded by {target.version}"
@@ -128,9 +131,12 @@ def _validated(deployment: Deployment, progress: Progress, target: Candidate, no
     if verdict is None:
         return progress
     name, still = f"version {target.version}", _still(progress.serving)
+    if verdict.again and is_timeout(verdict.refused):
+        message = f"{name} could not be checked and will be retried: {verdict.refused}{still}"
+        return _timed_out(deployment.name, progress, message, now)
     if verdict.refused:
         message = f"{name} was refused: {verdict.refused}{still}"
-        return enter(progress, DEGRADED, now, message, hint=verdict.hint)
+        return enter(progress, DEGRADED, now, message, _refusal_hint(deployment.name, progress))
     if progress.serving is None:
         return enter(progress, STAGING, now, f"loading {name}")
     if verdict.hint:
@@ -139,25 +145,50 @@ def _validated(deployment: Deployment, progress: Progress, target: Candidate, no
     if verdict.unfamiliar:
         why = f"these inputs differ from its training data: {verdict.unfamiliar}"
         message = f"{name} waits because {why}{still}"
-        return _waiting(progress, message, _UNFAMILIAR, 12 * _LOOK, now)
+        return _waiting(progress, message, hints.unfamiliar(deployment.name), 12 * _LOOK, now)
     if deployment.rollout is None:
         return enter(progress, STAGING, now, f"loading {name}")
     if deployment.frozen:
         message = f"{name} waits, because the error budget is spent"
-        return enter(progress, VALIDATING, now, message, _FROZEN)
+        hint = hints.frozen(deployment.name)
+        return enter(replace(progress, retries=0), VALIDATING, now, message, hint)
     return begun(progress, now)
 
 
 def _waiting(progress: Progress, message: str, hint: str, every: int, now: int) -> Progress:
     """Waits for the features of a version, and looks again after a while (µs)."""
     if progress.hint != hint:
-        return replace(enter(progress, VALIDATING, now, message, hint), began=now)
+        return replace(enter(progress, VALIDATING, now, message, hint), began=now, retries=0)
     is_due = now - progress.began >= every
     return replace(progress, verdict=None, began=now) if is_due else progress
 
 
-_UNFAMILIAR = "Look for the cause in its features. If they are correct: tondo rollout promote NAME"
-_FROZEN = "See tondo slo. If the version cannot wait: tondo rollout promote NAME --reason TEXT"
+def _timed_out(name: str, progress: Progress, message: str, now: int) -> Progress:
+    """Stays in ``Validating``, and asks for another verdict after a pause."""
+    hint = f"To retry at once: tondo rollout resume {name}"
+    if progress.hint != hint:
+        return replace(enter(progress, VALIDATING, now, message, hint), began=now)
+    return _retried(progress, now) if now - progress.began >= _pause(progress) else progress
+
+
+def _pause(progress: Progress) -> int:
+    """The wait (µs) before a retry. Asking a gate is cheap, but loading adds to the load."""
+    assert progress.verdict is not None
+    is_costly = is_timeout(progress.verdict.refused)
+    return backoff(progress.retries, _RETRY, _LONGEST_PAUSE) if is_costly else _RETRY
+
+
+def _retried(progress: Progress, now: int) -> Progress:
+    assert progress.verdict is not None
+    message = f"trying again: {progress.verdict.refused}"
+    again = replace(progress, verdict=None, retries=progress.retries + 1)
+    return enter(again, VALIDATING, now, message)
+
+
+def _refusal_hint(name: str, progress: Progress) -> str:
+    advice = progress.verdict.hint if progress.verdict else ""
+    has_fallback = progress.serving not in (None, progress.target) or progress.previous is not None
+    return hints.after_refusal(name, advice, has_fallback=has_fallback)
 
 
 def begun(progress: Progress, now: int) -> Progress:
@@ -181,20 +212,23 @@ def _beside(
     stage = stage_at(spec, progress.stage)
     if spec is None or stage is None:
         if progress.paused:
-            return taken_back(progress, "its rollout was removed while it was paused", now, _AGAIN)
+            why = "its rollout was removed while it was paused"
+            return taken_back(deployment.name, progress, Verdict(why), now)
         return promoted(progress, now)
     problem, refused = _loading(served_as(deployment.model, stage.arm), target, replicas)
     if progress.phase == STAGING:
         if problem:
-            return _loaded_later(progress, problem, refused, now, timeout)
+            return _loaded_later(deployment.name, progress, problem, refused, now, timeout)
         return _in_stage(progress, target, stage, now)
     if refused:
-        return taken_back(progress, refused, now)
+        return taken_back(
+            deployment.name, progress, Verdict(refused, again=is_timeout(refused)), now
+        )
     if replicas is None:
         return progress
     evidence, since = _observed(deployment, replicas, stage)
     decision = decide(spec, stage, evidence, max(progress.began, since), now)
-    after = _decided(progress, target, decision, spec, stage, now)
+    after = _decided(deployment.name, progress, target, decision, spec, stage, now)
     counts = {arm: tally.counts() for arm, tally in evidence.items()}
     if after == progress and not _has_grown(progress.counts, counts):
         return progress
@@ -202,6 +236,7 @@ def _beside(
 
 
 def _decided(
+    name: str,
     progress: Progress,
     target: Candidate,
     decision: Decision,
@@ -210,7 +245,7 @@ def _decided(
     now: int,
 ) -> Progress:
     if isinstance(decision, Stop):
-        return taken_back(progress, decision.why, now, decision.hint)
+        return taken_back(name, progress, Verdict(decision.why, decision.hint), now)
     if progress.paused:
         return progress
     if isinstance(decision, Next):
@@ -219,12 +254,12 @@ def _decided(
             return promoted(progress, now)
         return _in_stage(progress, target, following, now)
     phase = INCONCLUSIVE if decision.unsure else stage.phase
-    hint = "Wait for more, or decide: tondo rollout promote or abort." if decision.unsure else ""
+    hint = hints.inconclusive(name) if decision.unsure else ""
     return enter(progress, phase, now, f"{stage.text(target.version)}: {decision.why}", hint)
 
 
 def _in_stage(progress: Progress, target: Candidate, stage: Stage, now: int) -> Progress:
-    begun = replace(progress, stage=stage.number, began=now)
+    begun = replace(progress, stage=stage.number, began=now, retries=0)
     return enter(begun, stage.phase, now, stage.text(target.version))
 
 
@@ -264,42 +299,47 @@ def _staged(
 ) -> Progress:
     problem, refused = _loading(deployment.model, target, replicas)
     if problem:
-        return _loaded_later(progress, problem, refused, now, timeout)
+        return _loaded_later(deployment.name, progress, problem, refused, now, timeout)
     previous = progress.previous if progress.serving == target else progress.serving
-    steady = replace(progress, serving=target, previous=previous)
+    steady = replace(progress, serving=target, previous=previous, retries=0)
     return enter(steady, STEADY, now, f"version {target.version} is served")
 
 
 def _loaded_later(
-    progress: Progress, problem: str, refused: str, now: int, timeout: int
+    name: str, progress: Progress, problem: str, refused: str, now: int, timeout: int
 ) -> Progress:
     """Waits for the replicas, unless one refused the target or the time is over.
 
     The time begins anew after an outage, in which no replica could load anything.
     """
-    if problem in _OUTAGES:
+    if problem in OUTAGES:
         return replace(progress, operator_message=problem)
-    if progress.operator_message in _OUTAGES:
+    if progress.operator_message in OUTAGES:
         return replace(progress, operator_message=problem, since=now)
     if not refused and now - progress.since < timeout:
         return replace(progress, operator_message=problem)
-    return taken_back(progress, refused or f"not loaded in time: {problem}", now)
+    why = refused or f"not loaded in time: {problem}"
+    return taken_back(name, progress, Verdict(why, again=is_timeout(why)), now)
 
 
-_OUTAGES = ("Serve does not answer", "no replica is up")
+OUTAGES = ("Serve does not answer", "no replica is up")
 
 
-def taken_back(progress: Progress, why: str, now: int, hint: str = "") -> Progress:
-    """Returns to the version before the target."""
+def no_replica_serves(progress: Progress) -> bool:
+    """Whether no replica is known to answer with the version that was steady."""
+    problem = progress.operator_message
+    return progress.phase == DEGRADED and (problem in OUTAGES or problem.startswith("0 of "))
+
+
+def taken_back(name: str, progress: Progress, verdict: Verdict, now: int) -> Progress:
+    """Returns a deployment to the version before the target."""
     target = progress.target
     assert target is not None
-    marked = replace(progress, verdict=Verdict(why, hint), stage=-1)
-    message = f"version {target.version} was rolled back: {why}"
+    marked = replace(progress, verdict=verdict, stage=-1)
+    retry = " and will be retried" if verdict.again else ""
+    message = f"version {target.version} was rolled back{retry}: {verdict.refused}"
     phase = DEGRADED if progress.serving in (None, target) else ROLLING_BACK
-    return enter(marked, phase, now, message, hint or _AGAIN)
-
-
-_AGAIN = "To retry: tondo rollout resume. To abandon the version: tondo rollout undo."
+    return enter(marked, phase, now, message, _refusal_hint(name, marked))
 
 
 def _kept(
@@ -308,16 +348,16 @@ def _kept(
     """Steady, Degraded and RolledBack: checks that the replicas still serve the right version."""
     verdict = progress.verdict
     if verdict is not None and verdict.refused:
-        # A temporary refusal, as of an unavailable store, is tried again after a minute.
-        if not verdict.again or now - progress.since < _RETRY:
-            return progress
-        message = f"trying again: {verdict.refused}"
-        return enter(replace(progress, verdict=None), VALIDATING, now, message)
+        if verdict.again and now - progress.since >= _pause(progress):
+            return _retried(progress, now)
+        # Earlier releases stored hints without the name of the deployment.
+        return replace(progress, hint=_refusal_hint(deployment.name, progress))
     if target != progress.serving:
         return enter(progress, VALIDATING, now, f"checking version {target.version}")
-    problem, _ = _loading(deployment.model, target, replicas)
+    problem, refused = _loading(deployment.model, target, replicas)
     if problem:
-        message = f"predictions may be slow or refused: {problem}"
+        why = f"{problem}: {refused}" if refused else problem
+        message = f"predictions may be slow or refused: {why}"
         return enter(progress, DEGRADED, now, message, operator_message=problem)
     troubles = (replica[deployment.model].reason for replica in replicas or ())
     trouble = next(filter(None, troubles), "")
@@ -325,16 +365,16 @@ def _kept(
     return enter(progress, STEADY, now, f"{served}, but {trouble}" if trouble else served)
 
 
-_RETRY = 60_000_000
+_RETRY, _LONGEST_PAUSE = 60_000_000, 900_000_000
 _LOOK = 5_000_000
 
 
 def _loading(name: str, candidate: Candidate, replicas: Replicas) -> tuple[str, str]:
     """Why not every replica serves the candidate under this name, and why one refused it."""
     if replicas is None:
-        return _OUTAGES[0], ""
+        return OUTAGES[0], ""
     if not replicas:
-        return _OUTAGES[1], ""
+        return OUTAGES[1], ""
     slots = [replica.get(name) for replica in replicas]
     others = [slot for slot in slots if slot is None or not slot.serves(candidate)]
     reasons = [slot.reason for slot in others if slot is not None and slot.reason]
@@ -349,42 +389,43 @@ def _still(serving: Candidate | None) -> str:
     return f"; version {serving.version} is still served"
 
 
-Order = Callable[[Progress, str, int], Progress]
-"""Takes the progress, who gave the order and why, and the time (UTC µs)."""
+Order = Callable[[str, Progress, str, int], Progress]
+"""Takes the deployment's name and progress, who gave the order and why, and the time (UTC µs)."""
 
 
-def pause(progress: Progress, why: str, now: int) -> Progress:
+def pause(name: str, progress: Progress, why: str, now: int) -> Progress:
     """Keeps the share of the new version as it is. A limit that it exceeds still ends the stage."""
     if progress.stage < 0 or progress.paused or progress.phase == STAGING:
-        raise _not_now(progress, "pause")
-    hint = "Continue with: tondo rollout resume"
-    return replace(progress, paused=True, message=f"paused {why}", hint=hint)
+        raise _not_now(name, progress, "pause")
+    return replace(progress, paused=True, message=f"paused {why}", hint=hints.paused(name))
 
 
-def resume(progress: Progress, why: str, now: int) -> Progress:
+def resume(name: str, progress: Progress, why: str, now: int) -> Progress:
     """Begins the paused stage again, or the whole rollout if it was taken back."""
     if progress.paused:
         return replace(progress, paused=False, began=now, message=f"resumed {why}", hint="")
     if progress.verdict is None or not progress.verdict.refused or progress.target is None:
-        raise _not_now(progress, "resume")
-    return enter(replace(progress, verdict=None), VALIDATING, now, f"begun again {why}")
+        raise _not_now(name, progress, "resume")
+    return enter(replace(progress, verdict=None, retries=0), VALIDATING, now, f"begun again {why}")
 
 
-def promote(progress: Progress, why: str, now: int) -> Progress:
+def promote(name: str, progress: Progress, why: str, now: int) -> Progress:
     """Skips the remaining stages, or begins with the first one in spite of a spent error budget."""
     passed = progress.verdict is not None and not progress.verdict.refused
     if progress.phase == VALIDATING and passed and progress.serving is not None:
         return replace(begun(progress, now), operator_message=f"begun early {why}")
     if progress.stage < 0:
-        raise _not_now(progress, "promote")
+        raise _not_now(name, progress, "promote")
     return replace(promoted(progress, now), operator_message=f"promoted early {why}")
 
 
-def abort(progress: Progress, why: str, now: int) -> Progress:
+def abort(name: str, progress: Progress, why: str, now: int) -> Progress:
     """Takes the new version back."""
-    if progress.stage < 0 and progress.phase not in (VALIDATING, STAGING, PROMOTING):
-        raise _not_now(progress, "abort")
-    return taken_back(progress, f"aborted {why}", now)
+    is_retried = progress.verdict is not None and progress.verdict.again
+    is_loading = progress.phase in (VALIDATING, STAGING, PROMOTING)
+    if progress.stage < 0 and not is_loading and not is_retried:
+        raise _not_now(name, progress, "abort")
+    return taken_back(name, progress, Verdict(f"aborted {why}"), now)
 
 
 ORDERS: Mapping[str, Order] = {
@@ -395,8 +436,8 @@ ORDERS: Mapping[str, Order] = {
 }
 
 
-def _not_now(progress: Progress, order: str) -> Conflict:
+def _not_now(name: str, progress: Progress, order: str) -> Conflict:
     hint = "A rollout begins when the deployment's version or alias changes."
     if progress.phase == ROLLED_BACK:
-        hint = "Begin: tondo rollout resume"
+        hint = f"To retry it: tondo rollout resume {name}"
     return Conflict(f"there is no rollout to {order}: its phase is {progress.shown}", hint)

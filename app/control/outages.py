@@ -6,17 +6,16 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import get_args
 
-from tondo.app.control.alerts import Alert, OutageKind
+from tondo.app.control.alerts import PAUSES, Alert, Finding, OutageKind, Unknown
 from tondo.app.control.resources import Resource
-from tondo.features.durations import MINUTE
 
 ONLINE_STORE, PREDICTORS = "Platform/online-store", "Platform/predictors"
 CATALOG, FRONT_DOOR, DISK = "Platform/catalog", "Platform/front-door", "Platform/disk"
 """What alerts call the parts that are no resources."""
-PARTS = (ONLINE_STORE, PREDICTORS, CATALOG, FRONT_DOOR, DISK)
+CHECKS = "Platform/checks"
+"""What alerts call the control loop's own checks."""
+PARTS = (ONLINE_STORE, PREDICTORS, CATALOG, FRONT_DOOR, DISK, CHECKS)
 KINDS = get_args(OutageKind)
-_PAUSE = 10 * MINUTE
-"""A part that stops again after so short a time has not recovered."""
 _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
     "door": (FRONT_DOOR, "door", "No request is answered until it is back. Run: tondo status"),
     "disk": (DISK, "disk", "Changes stop when it is full. Run: tondo lake maintain"),
@@ -31,16 +30,18 @@ _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
 class Stopped:
     """Why the online store, the predictors and some of the streams do not work.
 
+    An empty text means that a part works, ``Unknown`` that its check has no result.
+
     ``catalog`` says why the company's catalog is out of date, ``door`` why no request of clients is
     answered, and ``disk`` how little room is left.
     """
 
-    store: str = ""
-    predictors: str = ""
-    streams: Mapping[str, str] = field(default_factory=dict)
-    catalog: str = ""
-    door: str = ""
-    disk: str = ""
+    store: str | Unknown = ""
+    predictors: str | Unknown = ""
+    streams: Mapping[str, str | Unknown] | Unknown = field(default_factory=dict)
+    catalog: str | Unknown = ""
+    door: str | Unknown = ""
+    disk: str | Unknown = ""
 
 
 def streams_in(resources: Iterable[Resource]) -> dict[str, Resource]:
@@ -49,17 +50,34 @@ def streams_in(resources: Iterable[Resource]) -> dict[str, Resource]:
     return {name: each for each in sources if (name := each.spec["definition"].get("stream"))}
 
 
-def outage_alerts(stopped: Stopped, sources: Mapping[str, Resource]) -> Iterator[Alert]:
-    """An alert for each cause. Streams cannot go on without the store, and are then left out.
-
-    ``sources`` are those of ``streams_in``.
-    """
+def part_findings(stopped: Stopped) -> dict[OutageKind, list[Finding]]:
+    """What is known about each part of the platform, by the kind of its alert."""
+    findings: dict[OutageKind, list[Finding]] = {}
     for name, (part, kind, hint) in _HINTS.items():
-        if why := getattr(stopped, name):
-            yield Alert(part, kind, why, hint, pause=_PAUSE)
-    if stopped.store:
+        why = getattr(stopped, name)
+        if isinstance(why, Unknown):
+            findings[kind] = [why]
+        else:
+            findings[kind] = [Alert(part, kind, why, hint, pause=PAUSES[kind])] if why else []
+    return findings
+
+
+def stream_findings(stopped: Stopped, sources: Mapping[str, Resource]) -> Iterator[Finding]:
+    """An alert for each stream that stands still; ``sources`` are those of ``streams_in``.
+
+    Streams cannot go on without the store, so its outage hides whether they would work.
+    """
+    if isinstance(stopped.streams, Unknown):
+        yield stopped.streams
         return
+    is_hidden = isinstance(stopped.store, str) and bool(stopped.store)
     for stream, why in stopped.streams.items():
-        if stream in sources:
-            hint = "Run: tondo status"
-            yield Alert(sources[stream].address, "stream", why, hint, pause=_PAUSE)
+        if stream not in sources:
+            continue
+        address = sources[stream].address
+        if is_hidden:
+            yield Unknown(address)
+        elif isinstance(why, Unknown):
+            yield Unknown(address, why.why)
+        else:
+            yield Alert(address, "stream", why, "Run: tondo status", pause=PAUSES["stream"])

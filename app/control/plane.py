@@ -274,7 +274,7 @@ class ControlPlane:
     def _verdict(self, stored: Stored, candidate: Candidate) -> Verdict:
         """Whether a deployment may serve a version."""
         spec = DeploymentSpec.model_validate(stored.resource.spec)
-        verdict = self._held(spec, stored.resource.name, candidate)
+        verdict = self._held(spec, candidate)
         if not verdict.refused:
             verdict = self._gated(spec, progress_of(stored.status).serving)
         if not verdict.refused:
@@ -284,7 +284,7 @@ class ControlPlane:
             return Verdict(what, "Name a model with such answers as the fallback.", again=True)
         return verdict
 
-    def _held(self, spec: DeploymentSpec, name: str, candidate: Candidate) -> Verdict:
+    def _held(self, spec: DeploymentSpec, candidate: Candidate) -> Verdict:
         """Refuses a version that the gates of its training held, unless it was champion by force.
 
         Deployments without a rollout serve every version that they name.
@@ -297,10 +297,7 @@ class ControlPlane:
         why = held(self.catalog, self.gallery, version)
         if not why:
             return Verdict()
-        hint = (
-            f"To allow it: tondo models promote {version.name} --force --reason TEXT, then "
-            f"tondo rollout resume {name}"
-        )
+        hint = f"To allow it: tondo models promote {version.name} --force --reason accepted"
         return Verdict(f"its gates held it: {why}", hint)
 
     def _gated(self, spec: DeploymentSpec, serving: Candidate | None) -> Verdict:

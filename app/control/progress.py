@@ -77,7 +77,8 @@ class Progress:
 
     While the target is served beside the current version, ``stage`` is the number of the rollout's
     stage, which began at ``began`` and may be ``paused``. Otherwise it is negative.
-    ``counts`` is what the latest stage has shown about each version.
+    ``counts`` is what the latest stage has shown about each version. ``retries`` counts how often
+    the target was tried again after a temporary failure.
     """
 
     phase: str = PENDING
@@ -95,6 +96,7 @@ class Progress:
     began: int = 0
     paused: bool = False
     counts: Counts = field(default_factory=dict)
+    retries: int = 0
 
     @property
     def shown(self) -> str:
@@ -187,6 +189,7 @@ def _detail(progress: Progress) -> dict[str, Any]:
         **({"began": progress.began} if is_timed else {}),
         **({"paused": progress.phase} if progress.paused else {}),
         **({"counts": progress.counts} if progress.counts else {}),
+        **({"retries": progress.retries} if progress.retries else {}),
     }
 
 
@@ -213,6 +216,7 @@ def progress_of(status: Status) -> Progress:
         began=int(detail.get("began", 0)),
         paused="paused" in detail,
         counts=detail.get("counts", {}),
+        retries=int(detail.get("retries", 0)),
     )
 
 

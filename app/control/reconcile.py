@@ -137,6 +137,9 @@ def reconcile(
         states[deployment.name] = advance(
             deployment, before, target, observed.replicas, now, staging_timeout
         )
+        if owner != deployment.name:
+            hint = f"Give it another model name, or run: tondo delete Deployment/{deployment.name}"
+            states[deployment.name] = replace(states[deployment.name], hint=hint)
     served = _models(desired, states)
     own = desired.own & {each.model for each in served}
     if observed.own is not None:

@@ -111,7 +111,7 @@ def decide(
         return Wait(few, unsure=True)
     moved = stage.arm == SHADOW and scores_moved(new.scores, current.scores, spec.abort_if.scores)
     if moved:
-        hint = "If that is intended, raise rollout.abort_if.scores and run tondo rollout resume."
+        hint = "If that is intended, raise rollout.abort_if.scores first."
         return Stop(moved, hint)
     return Next()
 

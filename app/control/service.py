@@ -141,7 +141,7 @@ class ControlService:
         why = f"by {actor or 'an unknown person'}" + (f": {reason}" if reason else "")
 
         def ordered(status: Status, now: int) -> Status:
-            return status_of(ORDERS[order](progress_of(status), why, now), now, status)
+            return status_of(ORDERS[order](name, progress_of(status), why, now), now, status)
 
         data = {"order": order, "reason": reason}
         return document_of(self.catalog.order("Deployment", name, ordered, actor, data))

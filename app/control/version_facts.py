@@ -11,7 +11,9 @@ from tondo.features.durations import DAY
 from tondo.training.gallery import Metric, ModelVersion
 
 Facts = dict[str, Any]
-AlertKind = Literal["budget", "data", "drift", "late", "rollout", "skew", "spent", "stale"]
+AlertKind = Literal[
+    "budget", "data", "drift", "late", "rollout", "skew", "spent", "stale", "unserved"
+]
 CHOICES = {"alert": get_args(AlertKind)}
 """The values of names that have only a few."""
 

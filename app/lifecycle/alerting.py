@@ -2,56 +2,175 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
-from typing import Any
+import logging
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any, cast
 
 from tondo.app.control.alert_book import AlertBook, Noted, Silence
-from tondo.app.control.alerts import Alert, alerts_in
+from tondo.app.control.alerts import (
+    PAUSES,
+    Alert,
+    Finding,
+    Unknown,
+    budget_alerts,
+    drift_alerts,
+    failure_of,
+)
+from tondo.app.control.automation_alerts import materialization_alerts, training_alerts
 from tondo.app.control.catalog import Catalog
+from tondo.app.control.deployment_alerts import rollout_alerts, unserved_alerts
 from tondo.app.control.kinds import kind_of
 from tondo.app.control.level_ledger import LevelLedger
-from tondo.app.control.outages import KINDS, PARTS, Stopped, outage_alerts, streams_in
+from tondo.app.control.outages import PARTS, Stopped, part_findings, stream_findings, streams_in
+from tondo.app.control.runs import OPEN
 from tondo.app.control.service_levels import RECENT, WINDOW
 from tondo.app.lifecycle.alert_delivery import Delivery, alert_data
-from tondo.app.lifecycle.data_alerts import DataAlerts
+from tondo.app.lifecycle.background_check import BackgroundCheck, Timing, refresh
+from tondo.app.lifecycle.check_ledger import CheckLedger
+from tondo.app.lifecycle.data_alerts import skew_alerts, stale_alerts
+from tondo.app.lifecycle.expected_data import expectation_alerts
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
+from tondo.features.durations import MINUTE, SECOND
+
+Check = Callable[[], Iterable[Finding]]
+_KINDS: Mapping[str, tuple[str, ...]] = {"budget": ("budget", "late", "spent")}
+"""The kinds of alerts of the checks that raise several; others raise that of their name."""
+_DATA_TIMING = Timing(shortest=30 * SECOND, longest=5 * MINUTE, timeout=10 * MINUTE)
+_log = logging.getLogger("tondo.control")
 
 
 class Alerting:
-    """Notes alerts at each call. A thread delivers them, so that no call waits for a receiver."""
+    """Runs the checks, and records their alerts; a thread delivers them.
+
+    An alert ends only when its check finds that the cause is gone, or when its resource is deleted.
+    A check without a result leaves its alerts as they are, and raises one itself if that lasts.
+    """
 
     def __init__(self, platform: Platform, catalog: Catalog) -> None:
         self._settings = platform.settings.alerts
         self._clock = platform.clock
+        self._started = platform.clock.now()
         self._catalog = catalog
         self._levels = LevelLedger(platform.home.levels)
         self._book = AlertBook(platform.home.alerts)
-        self._about_data = DataAlerts(platform)
+        self._ledger = CheckLedger(platform.home.alert_checks, self._exists)
+        # These read the lake, which the control loop must not wait for.
+        slow = {"data": expectation_alerts, "skew": skew_alerts, "stale": stale_alerts}
+        self._background = {
+            name: BackgroundCheck(
+                partial(_run, partial(check, platform)), self._clock, _DATA_TIMING
+            )
+            for name, check in slow.items()
+        }
         self.delivery = Delivery(platform)
 
     def __call__(self) -> None:
-        """Notes what is wrong with models and data."""
-        now = self._clock.now()
-        resources = self._catalog.list("Deployment", "Monitor", "Project")
-        hour = self._levels.lately(RECENT, now)
-        alerts = alerts_in(resources, hour, lambda model: self._levels.of(model, now - WINDOW))
-        self._note([*alerts, *self._about_data()])
+        """Records what is wrong with models and data."""
+        now, catalog = self._clock.now(), self._catalog
+        refresh(*self._background.values())
+        checks: dict[str, Check] = {
+            "drift": lambda: drift_alerts(catalog.list("Monitor")),
+            "rollout": lambda: rollout_alerts(catalog.list("Deployment")),
+            "unserved": partial(self._unserved, now),
+            "budget": partial(self._budgets, now),
+            "training": partial(training_alerts, catalog, now),
+            "materialization": partial(materialization_alerts, catalog, now),
+            **{name: partial(self._latest, name) for name in self._background},
+        }
+        self._note({name: _findings(check) for name, check in checks.items()})
+        self._ledger.save(checked_at=now)
 
     def note_outages(self, find: Callable[[], Stopped]) -> None:
-        """Notes which parts of the platform have stopped."""
+        """Records which parts of the platform have stopped."""
         stopped = find()
-        # Reading thousands of sources every few seconds would take time from other work.
-        sources = self._catalog.list("Source") if stopped.streams else ()
-        alerts = outage_alerts(stopped, streams_in(each.resource for each in sources))
-        self._note(alerts, kinds=KINDS)
 
-    def _note(self, alerts: Iterable[Alert], **options: Any) -> None:
+        def streams() -> Iterable[Finding]:
+            # Reading thousands of sources every few seconds would take time from other work.
+            sources = self._catalog.resources("Source") if stopped.streams else ()
+            return stream_findings(stopped, streams_in(sources))
+
+        parts = {str(kind): findings for kind, findings in part_findings(stopped).items()}
+        self._note({**parts, "stream": _findings(streams)})
+        self._ledger.save()
+
+    def note_chore(self, name: str, error: Exception | None) -> None:
+        """Takes the outcome of a chore. One that keeps failing raises an alert, as a check does."""
+        self._ledger.update(name, [failure_of(error)] if error else [], self._clock.now())
+
+    def _unserved(self, now: int) -> Iterable[Finding]:
+        training = {run.resource.spec["model"] for run in self._catalog.in_phase("Run", *OPEN)}
+        return unserved_alerts(self._catalog.list("Deployment"), training, self._started, now)
+
+    def _budgets(self, now: int) -> Iterable[Finding]:
+        hour, month = self._levels.lately(RECENT, now), self._levels.lately(WINDOW, now)
+        return budget_alerts(self._catalog.list("Deployment", "Project"), hour, month)
+
+    def _latest(self, name: str) -> Iterable[Finding]:
+        """The last findings of a background check, without those of resources deleted since."""
+        result = self._background[name].result
+        if isinstance(result, Unknown):
+            return [result]
+        return [finding for finding in result if self._exists(finding.resource)]
+
+    def _note(self, findings: Mapping[str, Sequence[Finding]]) -> None:
+        """Records the findings of some checks, by the name of the check."""
         now, has_receiver = self._clock.now(), self._settings.has_receiver
-        self._book.note(alerts, now, deliver=has_receiver, **options)
+        alerts, unknown = list[Alert](), dict[str, set[str]]()
+        for check, results in findings.items():
+            alerts += [each for each in results if isinstance(each, Alert)]
+            unknowns = [each for each in results if isinstance(each, Unknown)]
+            self._ledger.update(check, unknowns, now)
+            for kind in _KINDS.get(check, (check,)):
+                unknown[kind] = {each.resource for each in unknowns}
+        alerts += [*self._undecided(unknown, alerts, now), *self._ledger.alerts()]
+        self._book.note(alerts, now, deliver=has_receiver, kinds=[*unknown, "check"])
         if has_receiver:
             self.delivery.start()
+
+    def _undecided(
+        self, unknown: Mapping[str, set[str]], current: Sequence[Alert], now: int
+    ) -> list[Alert]:
+        """The open alerts that no check has a result on; ``unknown`` has resources by kind."""
+        if not any(unknown.values()):
+            return []
+        decided = {(alert.resource, str(alert.kind)) for alert in current}
+        return [
+            _as_alert(noted)
+            for noted in self._book.read(now)[0]
+            if noted.ended is None
+            and unknown.get(noted.kind, set()) & {"", noted.resource}
+            and (noted.resource, noted.kind) not in decided
+            and self._exists(noted.resource)
+        ]
+
+    def _exists(self, address: str) -> bool:
+        """Whether a resource exists, or may: the catalog can be what does not answer."""
+        kind, _, name = address.partition("/")
+        try:
+            return address in PARTS or self._catalog.find(kind, name) is not None
+        except Exception:
+            return True
+
+
+def _run(check: Check) -> list[Finding]:
+    return list(check())
+
+
+def _findings(check: Check) -> list[Finding]:
+    """All findings of a check. Its error must not stop the other checks."""
+    try:
+        return _run(check)
+    except Exception as error:
+        _log.warning("a check for alerts failed", exc_info=error)
+        return [failure_of(error)]
+
+
+def _as_alert(noted: Noted) -> Alert:
+    kind, pause = cast(Any, noted.kind), PAUSES.get(noted.kind, 0)
+    return Alert(noted.resource, kind, noted.text, noted.hint, noted.version, pause)
 
 
 def list_alerts(platform: Platform) -> list[dict[str, Any]]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
@@ -11,6 +12,7 @@ from operator import itemgetter
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.progress import IN_STAGE, progress_of
 from tondo.app.control.resources import Stored
+from tondo.app.control.retries import backoff
 from tondo.app.control.rollout import stage_at
 from tondo.app.control.runs import OPEN
 from tondo.app.control.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
@@ -29,6 +31,8 @@ _LOOKS, _PAUSE = 10, 5 * MINUTE
 """Outcomes are compared so often in a stage, but not sooner: each time takes a process."""
 _TO_START = MINUTE
 """A job that was only just recorded may not have reached Ray yet."""
+_RETRY, _LOST = MINUTE, 5 * MINUTE
+"""The first pause after a failure, and after a monitor's job that recorded no result."""
 _log = logging.getLogger("tondo.control")
 
 Chore = Callable[[], bool | None]
@@ -36,16 +40,26 @@ Chore = Callable[[], bool | None]
 
 
 class Chores:
-    """Calls each chore at its interval (µs), whether or not it succeeded before; 0 means never.
+    """Calls each chore at its interval (µs); 0 means never.
 
     The first time is a quarter of the interval after the platform's start. That is late enough not
-    to slow the start down, and soon enough for a platform that is restarted often.
+    to slow the start down, and soon enough for a platform that is restarted often. A chore that
+    fails is retried with backoff. ``report`` gets the name of each chore and its error, if any.
     """
 
-    def __init__(self, clock: Clock, chores: Mapping[str, tuple[int, Chore]]) -> None:
+    def __init__(
+        self,
+        clock: Clock,
+        chores: Mapping[str, tuple[int, Chore]],
+        report: Callable[[str, Exception | None], None] = lambda name, error: None,
+    ) -> None:
         self._clock = clock
         self._chores = chores
         self._due = {name: clock.now() + every // 4 for name, (every, _) in chores.items() if every}
+        self._report = report
+        self._failures = Counter[str]()
+        for name in chores.keys() - self._due.keys():
+            report(name, None)  # it may have been failing before it was switched off
 
     def __call__(self) -> Mapping[str, int]:
         """Calls the chores that are due, and counts those that have started something."""
@@ -60,6 +74,12 @@ class Chores:
                     started[name] = 1
             except Exception as error:
                 _log.warning("%s did not start: %s", name, error)
+                self._due[name] = now + backoff(self._failures[name], _RETRY, every)
+                self._failures[name] += 1
+                self._report(name, error)
+            else:
+                del self._failures[name]
+                self._report(name, None)
         return started
 
 
@@ -89,17 +109,38 @@ class Monitors:
         for name in names:
             # Read again: a quick check may have ended, or somebody may have deleted the monitor.
             if (monitor := self.catalog.find("Monitor", name)) is not None:
-                # A check that fails is not repeated before the next one is due.
-                detail = {**monitor.status.detail, _BEGAN: now}
+                detail = {**monitor.status.detail, **_after_lost_check(monitor), _BEGAN: now}
                 self.catalog.set_status("Monitor", name, replace(monitor.status, detail=detail))
         return True
 
 
 def _due(monitor: Stored) -> float:
     """When the next check is due (UTC µs); infinite if the platform makes none by itself."""
-    every = MonitorSpec.model_validate(monitor.resource.spec).every
-    last = int(monitor.status.detail.get(_BEGAN, monitor.created_at))
-    return last + every if every else math.inf
+    every, detail = MonitorSpec.model_validate(monitor.resource.spec).every, monitor.status.detail
+    if not every:
+        return math.inf
+    last, failures = int(detail.get(_BEGAN, monitor.created_at)), int(detail.get("failures") or 0)
+    if _has_no_result(monitor):
+        return last + backoff(failures, _LOST, every)
+    return last + (backoff(failures - 1, _RETRY, every) if failures else every)
+
+
+def _has_no_result(monitor: Stored) -> bool:
+    """Whether the last check that was started has recorded neither a result nor an error."""
+    detail = monitor.status.detail
+    return _BEGAN in detail and bool(detail.get("at", 0) < detail[_BEGAN])
+
+
+def _after_lost_check(monitor: Stored) -> dict[str, object]:
+    """What to add to a monitor's status if its last job has ended without a result.
+
+    The first such job is no problem yet, because a restart of the platform stops it too.
+    """
+    if not _has_no_result(monitor):
+        return {}
+    failures = int(monitor.status.detail.get("failures") or 0) + 1
+    problem = {"problem": "its job keeps ending without a result"} if failures > 1 else {}
+    return {"failures": failures, **problem}
 
 
 def _is_quick(monitor: Stored) -> bool:

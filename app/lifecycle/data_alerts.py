@@ -1,81 +1,94 @@
-"""Finds data that no longer come or are wrong, and served features that are."""
+"""Finds sources whose events are overdue, and served features that are wrong."""
 
 from __future__ import annotations
 
-import logging
-import threading
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator
+from contextlib import suppress
 
-from tondo.app.control.alerts import Alert
+from tondo.app.control.alerts import Alert, Finding, Unknown, failure_of
+from tondo.app.control.policies import projects_in, served_models, services_of
 from tondo.app.control.specs import Slo
-from tondo.app.lifecycle.expected_data import expectation_alerts
-from tondo.app.lifecycle.service_levels import service_levels
+from tondo.app.errors import DefinitionError, NotFound
+from tondo.app.monitoring.freshness import freshness_of
+from tondo.app.monitoring.regular_checks import failed_attempts
 from tondo.app.monitoring.served_check import latest_check
 from tondo.app.platform.compose import Platform
-from tondo.features.definitions import Source
-from tondo.features.durations import MINUTE, duration
+from tondo.features.durations import duration
+from tondo.features.plan import resolve
+from tondo.features.sources import Source
 
-_PERIOD = 5 * MINUTE
-_USUAL = duration(Slo().freshness)
-_log = logging.getLogger("tondo.control")
-
-
-@dataclass(slots=True, eq=False)
-class DataAlerts:
-    """Looks every five minutes, in a thread, because it reads the lake."""
-
-    platform: Platform
-    _alerts: Sequence[Alert] = ()
-    _looked_at: int = 0
-    _looking: threading.Thread = field(default_factory=threading.Thread)
-
-    def __call__(self) -> Sequence[Alert]:
-        """What the latest look has found."""
-        now = self.platform.clock.now()
-        if now >= self._looked_at + _PERIOD and not self._looking.is_alive():
-            self._looked_at = now
-            self._looking = threading.Thread(target=self._look, name="tondo:stale", daemon=True)
-            self._looking.start()
-        return self._alerts
-
-    def _look(self) -> None:
-        try:
-            self._alerts = [
-                *stale_alerts(self.platform),
-                *skew_alerts(self.platform),
-                *expectation_alerts(self.platform),
-            ]
-        except Exception as error:
-            _log.warning("could not look at the data: %s: %s", type(error).__name__, error)
+_DEFAULT_FRESHNESS = Slo().freshness
 
 
-def skew_alerts(platform: Platform) -> Iterator[Alert]:
+def skew_alerts(platform: Platform) -> Iterator[Finding]:
     """An alert for each service whose served features differed from recomputed ones."""
     with platform.catalog() as catalog:
-        services = [each.name for each in catalog.resources("FeatureService")]
+        services = catalog.resources("FeatureService")
+        families = services_of(catalog.resources("ModelFamily"))
+        deployed = {families.get(each.spec["family"]) for each in catalog.resources("Deployment")}
     for service in services:
-        last = latest_check(platform, service)
+        try:
+            last = latest_check(platform, service.name)
+            failures = failed_attempts(platform, service.name) if service.name in deployed else 0
+        except Exception as error:
+            yield failure_of(error, service.address)
+            continue
+        if failures > 1:  # one may have been interrupted by a restart
+            yield Unknown(service.address, "the daily check keeps ending without a result")
         if last is not None and last["mismatches"]:
             text = f"{last['mismatches']:,} of {last['values']:,} served features were wrong"
-            hint = f"Run: tondo features check {service}"
-            yield Alert(f"FeatureService/{service}", "skew", text, hint)
+            yield Alert(service.address, "skew", text, f"Run: tondo features check {service.name}")
+        elif last is not None and not last["values"]:
+            yield Unknown(service.address)
 
 
-def stale_alerts(platform: Platform) -> Iterator[Alert]:
+def stale_alerts(platform: Platform) -> Iterator[Finding]:
     """An alert for each source that a deployed model reads, and whose events are overdue.
 
-    Tables that are loaded now and then have one only if their project has chosen a promise.
+    Tables that are loaded now and then have one only if their project has chosen an SLO.
     """
+    sources = _freshness_slos(platform)
+    if not sources:
+        return
     with platform.catalog() as catalog:
-        sources = {each.name: each for each in catalog.resources("Source")}
-    told = set[str]()
-    for row in service_levels(platform):
-        promised = row["promised"]["freshness"]
-        for name in (each["source"] for each in row["freshness"] if each["stale"]):
-            source = sources[name].definition if name in sources else None
-            is_expected = isinstance(source, Source) and (source.stream or promised != _USUAL)
-            if is_expected and name not in told:
-                told.add(name)
-                text = f"no event for longer than the {promised} that {row['project']} promises"
-                yield Alert(f"Source/{name}", "stale", text, f"Run: tondo slo {row['project']}")
+        owners = {each.name: each.project for each in catalog.resources("Source")}
+    lake, now = platform.lake(), platform.clock.now()
+    tables = frozenset(lake.tables())
+    for source, allowed, project in sources:
+        address, has_table = (
+            f"Source/{source.name}",
+            source.at is not None or source.table in tables,
+        )
+        try:
+            if has_table and not freshness_of(lake, [source], now, allowed)[0].stale:
+                continue
+        except Exception as error:
+            yield failure_of(error, address)
+            continue
+        # The owner of a shared source may have no access to the project that reads it.
+        is_own = project == owners.get(source.name)
+        whose = project if is_own else "a project that reads it"
+        text = f"no events for more than {duration(allowed)} (freshness SLO of {whose})"
+        command = f"slo {project}".strip() if is_own else f"describe {address}"
+        yield Alert(address, "stale", text, f"Run: tondo {command}")
+
+
+def _freshness_slos(platform: Platform) -> list[tuple[Source, int, str]]:
+    """Each watched source with the strictest freshness SLO (µs) on it, and the project of that."""
+    with platform.catalog() as catalog:
+        resources = catalog.resources("Deployment", "Project")
+        services = services_of(catalog.resources("ModelFamily"))
+    projects = projects_in(resources)
+    readers = {
+        (projects[each.project].slo.freshness, each.project, services.get(each.spec["family"], ""))
+        for each in served_models(resources).values()
+    }
+    if not readers:
+        return []
+    library, strictest = platform.library(), dict[str, tuple[Source, int, str]]()
+    for allowed, project, service in sorted(readers):
+        with suppress(DefinitionError, NotFound):  # it cannot be planned yet, so nothing reads it
+            for source in (view.view.source for view in resolve(library, service).views):
+                if source.stream or allowed != _DEFAULT_FRESHNESS:
+                    strictest.setdefault(source.name, (source, allowed, project))
+    return list(strictest.values())

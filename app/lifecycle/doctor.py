@@ -17,9 +17,11 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from tondo.app.access.identity_provider import keys_of
+from tondo.app.control.alert_book import AlertBook
 from tondo.app.errors import TondoError
 from tondo.app.lifecycle.head import haproxy_binary
 from tondo.app.lifecycle.ports import free_port, holder, is_free, needed_ports
+from tondo.app.lifecycle.unchecked import unchecked
 from tondo.app.platform.clients import missing_clients
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE
@@ -236,6 +238,19 @@ def _writers(platform: Platform) -> Iterator[Finding]:
         yield Finding(f"{name} writer", OK, platform.database(path).holder() or "none")
 
 
+def _alerts(platform: Platform) -> Iterator[Finding]:
+    if platform.cluster() is None:
+        return
+    noted = AlertBook(platform.home.alerts).read(platform.clock.now())[0]
+    problems = [f"{each.resource}: {each.text}" for each in unchecked(platform)]
+    problems += [f"{each.resource}: {each.text}" for each in noted if each.ended is None]
+    if not problems:
+        yield Finding("alerts", OK, "checked within the last minute; none is open")
+        return
+    more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
+    yield Finding("alerts", NOTICE, problems[0] + more, "Run: tondo alerts list")
+
+
 def _keys(platform: Platform) -> Iterator[Finding]:
     path = platform.home.operator_key
     if not path.exists():
@@ -272,5 +287,5 @@ def _ray_token(platform: Platform) -> Iterator[Finding]:
 _CHECKS = (
     *(_python, _packages, _extras, _settings, _home, _disk, _shared_memory, _ports, _bindings),
     *(_single_sign_on, _haproxy, _online_store, _data_centres, _shared_cache, _lake, _writers),
-    *(_keys, _ray_token),
+    *(_alerts, _keys, _ray_token),
 )

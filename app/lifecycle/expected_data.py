@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tondo.app.control.alerts import Alert
+from tondo.app.control.alerts import Alert, Finding, failure_of
 from tondo.app.platform.compose import Platform
 from tondo.features.durations import DAY, duration
 from tondo.features.expecting import Expect
@@ -13,7 +13,7 @@ from tondo.features.offline.lake import Lake, Snapshot
 from tondo.features.sources import Source
 
 
-def expectation_alerts(platform: Platform) -> Iterator[Alert]:
+def expectation_alerts(platform: Platform) -> Iterator[Finding]:
     """An alert for each source that breaks one of its rules."""
     with platform.catalog() as catalog:
         resources = [stored.resource for stored in catalog.list("Source")]
@@ -23,9 +23,15 @@ def expectation_alerts(platform: Platform) -> Iterator[Alert]:
         return
     lake, now = platform.lake(), platform.clock.now()
     for resource, source in expecting:
-        if problems := [*_problems(lake, source, now)]:
+        try:
+            problems = [*_problems(lake, source, now)]
+        except Exception as error:
+            yield failure_of(error, resource.address)
+            continue
+        if problems:
             owner = f" ({source.owner})" if source.owner else ""
-            hint = f"See the reasons in {dead_letter_name(source)}."
+            hint = f"Rejected rows and their reasons are in the table {dead_letter_name(source)}."
+            hint += f" To see when rows arrived: tondo lake history {source.table}"
             yield Alert(resource.address, "data", f"{'; '.join(problems)}{owner}", hint)
 
 

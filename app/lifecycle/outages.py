@@ -2,66 +2,78 @@
 
 from __future__ import annotations
 
-import logging
 import shutil
-import threading
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
 from http.client import HTTPConnection, HTTPException
+from typing import Any
 from urllib.parse import urlsplit
 
-from tondo.app.control.outages import Stopped
+from tondo.app.control.alerts import NOT_YET, Unknown
+from tondo.app.control.outages import Stopped, streams_in
+from tondo.app.control.plane import stream_actors
+from tondo.app.lifecycle.background_check import BackgroundCheck, Timing, refresh
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE
 from tondo.app.store.published_tables import PublishedTables
 from tondo.app.streaming.workers import running_workers, worker_health
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.errors import FeatureError
+from tondo.features.sources import Source
 from tondo.serving.on_ray import unhealthy
 
 _SILENT = 5 * SECOND
 """A stream worker that has not answered for so long has stopped."""
 _STARTING = MINUTE
 """The time in which a new worker may not answer yet."""
-_MOMENT_S = 1.0
+_OPENING = 3 * MINUTE
+"""The time after the platform's start in which its HTTP port may still be closed."""
 _DOOR_S, _HEALTH = 5.0, "/-/healthz"
-_log = logging.getLogger("tondo.control")
+_TIMING = Timing(shortest=0, longest=0, timeout=MINUTE)
 
 
-@dataclass(slots=True, eq=False)
 class Outages:
-    """Looks in a thread, because what has stopped often does not answer.
+    """Checks each part in a thread of its own, because what has stopped often does not answer.
 
     ``tables`` are those that a catalog outside has, too.
     """
 
-    platform: Platform
-    tables: PublishedTables | None
-    _stopped: Stopped = field(default_factory=Stopped)
-    _heard: dict[str, int] = field(default_factory=dict)
-    _looking: threading.Thread = field(default_factory=threading.Thread)
-    _has_door: bool = False
+    def __init__(self, platform: Platform, tables: PublishedTables | None) -> None:
+        self.platform, self.tables = platform, tables
+        self._started = platform.clock.now()
+        self._has_door = False
+        self._answered: set[str] = set()
+        self._silent_since: dict[str, int] = {}
+        self._workers: tuple[str, list[str]] | None = None
+        parts: Mapping[str, Callable[[], Any]] = {
+            "store": self._store,
+            "predictors": unhealthy,
+            "streams": self._streams,
+            "catalog": self._catalog,
+            "door": self._door,
+            "disk": self._disk,
+        }
+        self._checks = {
+            name: BackgroundCheck(check, platform.clock, _TIMING) for name, check in parts.items()
+        }
 
     def __call__(self) -> Stopped:
-        """What a look has found; the one before, if it takes longer than a moment."""
-        if not self._looking.is_alive():
-            self._looking = threading.Thread(target=self._look, name="tondo:outages", daemon=True)
-            self._looking.start()
-            self._looking.join(_MOMENT_S)
-        return self._stopped
+        """The latest result of each check."""
+        refresh(*self._checks.values())
+        results: dict[str, Any] = {name: check.result for name, check in self._checks.items()}
+        return Stopped(**results)
 
-    def _look(self) -> None:
-        try:
-            catalog = self.tables.problem() if self.tables else ""
-            parts = self._store(), unhealthy(), self._streams(), catalog
-            self._stopped = Stopped(*parts, self._door(), self._disk())
-        except Exception as error:
-            _log.warning("could not look for outages: %s: %s", type(error).__name__, error)
+    def _catalog(self) -> str | Unknown:
+        """Why the company's catalog is out of date."""
+        if self.tables is None:
+            return ""
+        return self.tables.problem() if self.tables.has_run else Unknown(why=NOT_YET)
 
-    def _door(self) -> str:
+    def _door(self) -> str | Unknown:
         """Why clients get no answer at the port for all requests."""
         cluster = self.platform.cluster()
-        if cluster is None or not cluster.http:
+        if cluster is None:
+            return Unknown(why=NOT_YET)
+        if not cluster.http:
             return ""
         place = urlsplit(cluster.http)
         connection = HTTPConnection(place.hostname or "", place.port, timeout=_DOOR_S)
@@ -70,8 +82,9 @@ class Outages:
             connection.getresponse().read()
             self._has_door = True
         except (OSError, HTTPException) as error:
-            if not self._has_door:  # the platform is still starting
-                return ""
+            started = int(cluster.started_at * SECOND) or self._started
+            if not self._has_door and self.platform.clock.now() - started < _OPENING:
+                return Unknown(why=NOT_YET)
             return f"{cluster.http} does not answer: {error or type(error).__name__}"
         finally:
             connection.close()
@@ -93,16 +106,30 @@ class Outages:
             return error.what
         return ""
 
-    def _streams(self) -> Mapping[str, str]:
+    def _streams(self) -> Mapping[str, str | Unknown]:
         """Why streams stand still, by the name of the stream."""
-        names, now = running_workers(), self.platform.clock.now()
-        health = worker_health(names)
-        heard = {name: self._heard.get(name, now + _STARTING) for name in names}
-        self._heard = heard | dict.fromkeys(health, now)
+        names, running = self._wanted_workers(), frozenset(running_workers())
+        health, now = worker_health(running.intersection(names)), self.platform.clock.now()
+        # A worker that was stopped, as for a move to another node, starts anew.
+        self._answered = (self._answered & running) | health.keys()
+        self._silent_since = {n: self._silent_since.get(n, now) for n in names if n not in health}
         problems = {name: str(each["failing"]) for name, each in health.items() if each["failing"]}
-        silent = [name for name, at in self._heard.items() if now - at > _SILENT]
-        problems |= dict.fromkeys(silent, "does not answer")
-        return {
-            name.split(":")[2]: f"{name}: {why.splitlines()[0]}"
-            for name, why in sorted(problems.items())
-        }
+        streams: dict[str, str | Unknown] = {}
+        for name, since in self._silent_since.items():
+            if now - since <= (_SILENT if name in self._answered else _STARTING):
+                streams[name.split(":")[2]] = Unknown(why=NOT_YET)
+            else:
+                problems[name] = "does not answer" if name in running else "is not running"
+        for name, why in sorted(problems.items()):
+            streams[name.split(":")[2]] = f"{name}: {why.splitlines()[0]}"
+        return streams
+
+    def _wanted_workers(self) -> list[str]:
+        """The names of all stream workers that should run, read again only after a change."""
+        with self.platform.catalog() as catalog:
+            revision = catalog.revision()
+            if self._workers is None or self._workers[0] != revision:
+                sources = (r.definition for r in streams_in(catalog.resources("Source")).values())
+                names = [n for s in sources if isinstance(s, Source) for n in stream_actors(s)]
+                self._workers = revision, names
+        return self._workers[1]

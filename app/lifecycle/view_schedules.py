@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Any, Protocol
 
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.cron import times_after
 from tondo.app.control.resources import Condition, Status, Stored
+from tondo.app.control.retries import backoff, is_timeout
 from tondo.app.control.runs import FAILED, SUCCEEDED
 from tondo.app.control.schedules import Begin, Wait, decide_by_time
 from tondo.app.control.specs import ScheduleSpec
 from tondo.app.errors import TondoError
 from tondo.app.lifecycle.schedules import due_time, refused
-from tondo.app.times import written
+from tondo.app.times import read_moment, written
 from tondo.features.clock import Clock
+from tondo.features.durations import HOUR, MINUTE
 
 _BUSY = "Materializing"
 
@@ -56,6 +58,9 @@ class ViewSchedules:
         is_busy, last = self._progress(schedule, spec.view)
         due = due_time(schedule, spec, now)
         decision = decide_by_time(spec, due, f"for {spec.view}" if is_busy else "", now)
+        retry, retries = _retry(schedule, last, is_busy, now)
+        if isinstance(decision, Wait) and retry is not None and now >= retry:
+            decision = Begin("the last job timed out or was interrupted")
         if isinstance(decision, Begin) and not self.jobs.start(spec.view):
             decision = Wait("another view is being materialized")
         if not isinstance(decision, Wait):
@@ -63,7 +68,12 @@ class ViewSchedules:
         is_busy = is_busy or isinstance(decision, Begin)
         phase = _BUSY if is_busy else "Waiting"
         conditions = [Condition(_BUSY, is_busy, phase, decision.why), *([last] if last else [])]
-        detail = {"next": due and written(due), "lastResult": last and last.reason}
+        detail: dict[str, Any] = {"next": due and written(due), "lastResult": last and last.reason}
+        if retries:
+            detail |= {
+                "retry": None if is_busy or retry is None else written(retry),
+                "retries": retries,
+            }
         dated = tuple(condition.since(schedule.status, now) for condition in conditions)
         status = Status(schedule.generation, phase, dated, detail)
         self.catalog.set_status("Schedule", schedule.resource.name, status)
@@ -78,3 +88,18 @@ class ViewSchedules:
             return was_busy, schedule.status.condition("LastRunSucceeded")
         reason, text = (FAILED, failure) if failure else (SUCCEEDED, f"{view} is up to date online")
         return False, Condition("LastRunSucceeded", not failure, reason, text)
+
+
+def _retry(
+    schedule: Stored, last: Condition | None, is_busy: bool, now: int
+) -> tuple[int | None, int]:
+    """When to repeat a job that timed out (UTC µs), and how many in a row have."""
+    if last is None or last.status or not is_timeout(last.message):
+        return None, 0
+    detail = schedule.status.detail
+    retries = int(detail.get("retries", 0))
+    if is_busy:
+        return None, retries
+    if detail.get("retry"):
+        return read_moment(detail["retry"]), retries
+    return now + backoff(retries, MINUTE, HOUR), retries + 1

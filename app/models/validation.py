@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass
 
 from tondo.app.control.progress import Candidate, Verdict
+from tondo.app.control.retries import is_timeout
 from tondo.app.errors import DamagedData, DefinitionError, NotFound, TondoError, Unavailable
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
@@ -30,10 +30,14 @@ class PackageValidator:
     _tried: Package | None = None
 
     def __call__(self, family: str, candidate: Candidate) -> Verdict:
-        """The verdict; only temporary errors, such as an unavailable store, allow a retry."""
+        """The verdict; only temporary errors, such as a timeout, allow a retry."""
         try:
             return self._check(family, candidate)
-        except (DamagedData, DefinitionError, NotFound) as error:
+        except DamagedData as error:
+            if is_timeout(why := error.what.partition("failed its validation: ")[2]):
+                return Verdict(why, again=True)
+            return Verdict(error.what, error.hint)
+        except (DefinitionError, NotFound) as error:
             return Verdict(error.what, error.hint)
         except TondoError as error:
             return Verdict(error.what, error.hint, again=True)
@@ -46,21 +50,27 @@ class PackageValidator:
                 "Register it under its own family.",
             )
         self._check_features(package.plan, self.library())
-        answer, missing = package.manifest.answer, []
-        for view in dict.fromkeys(part.view for part in package.plan.views):
-            with suppress(Unavailable):  # the store does not answer
-                missing += [] if self.is_online(view) else [view.name]
-        commands, unfamiliar = "; ".join(f"tondo features materialize {v}" for v in missing), ""
-        if not missing:
-            try:
-                unfamiliar = self.unfamiliar(package)
-            except TondoError as error:
-                _log.info("the inputs of %s were not compared: %s", family, error.what)
-        return Verdict(
-            hint=f"Run: {commands}" if missing else "",
-            answers="" if answer.is_single else answer.kind,
-            unfamiliar=unfamiliar,
-        )
+        answer, hint, unfamiliar = package.manifest.answer, "", ""
+        try:
+            views = dict.fromkeys(part.view for part in package.plan.views)
+            if missing := [view.name for view in views if not self.is_online(view)]:
+                hint = "Run: " + "; ".join(f"tondo features materialize {v}" for v in missing)
+            else:
+                unfamiliar = self._unfamiliar(package)
+        except Unavailable as error:  # which is no reason to let the version pass
+            _log.info("the features of %s were not checked: %s", family, error.what)
+            hint = "Its features could not be read, which is retried. Run: tondo status"
+        answers = "" if answer.is_single else answer.kind
+        return Verdict(hint=hint, answers=answers, unfamiliar=unfamiliar)
+
+    def _unfamiliar(self, package: Package) -> str:
+        try:
+            return self.unfamiliar(package)
+        except Unavailable:
+            raise
+        except TondoError as error:
+            _log.info("the inputs of %s were not compared: %s", package.manifest.family, error.what)
+            return ""
 
     def _whole(self, digest: str) -> Package:
         """The package, which is tried once, however long its version waits for features."""
@@ -81,7 +91,7 @@ class PackageValidator:
             if current is None and view.fingerprint not in earlier:
                 raise DefinitionError(
                     f"its feature view {view.name} is not applied",
-                    "Apply the project that defines it: tondo apply PATH",
+                    "In the folder of the project that defines it, run: tondo apply . --yes",
                 )
             if view.fingerprint not in earlier:
                 raise DefinitionError(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -10,6 +10,7 @@ from typing import Any
 
 import orjson
 
+from tondo.app.control.alerts import failure_of
 from tondo.app.control.documents import status_data
 from tondo.app.control.resources import Condition, Status
 from tondo.app.control.retraining import Decision, Hold, Retrain
@@ -38,38 +39,71 @@ def check_monitor(
     With ``acts``, records the result, and starts a run if a rule decides so.
     """
     with platform.catalog() as catalog:
-        spec = MonitorSpec.model_validate(catalog.get("Monitor", name).resource.spec)
+        monitor = catalog.get("Monitor", name)
+    spec, before = MonitorSpec.model_validate(monitor.resource.spec), monitor.status.detail
     try:
         result = check_drift(platform, name, (end - spec.window, end), advance)
         decisions = decide_by(platform, result)
     except Exception as error:
         if acts:  # else only the log of its job would say it
-            why = getattr(error, "what", f"{type(error).__name__}: {error}")
+            failures = int(before.get("failures") or 0) + 1
             with control(platform, _WHO) as commands:
-                record_failure(commands, name, why, platform.clock.now())
+                record_failure(
+                    commands, name, failure_of(error).why, platform.clock.now(), failures
+                )
         raise
     rules = {
         rule: {"decision": type(decision).__name__, "why": decision.why}
         for rule, decision in decisions.items()
     }
     data = {**result.data(), "text": result.text, "rules": rules}
-    return {**data, "run": _act_on(platform, result, decisions)} if acts else data
+    return {**data, "run": _act_on(platform, result, decisions, before)} if acts else data
 
 
-def _act_on(platform: Platform, result: DriftResult, decisions: Mapping[str, Decision]) -> str:
-    """Records the drift, and starts a run if a rule decides so; returns its id."""
-    keep_result(platform, result)
+def _act_on(
+    platform: Platform,
+    result: DriftResult,
+    decisions: Mapping[str, Decision],
+    before: Mapping[str, Any],
+) -> str:
+    """Records the drift, and starts a run if a rule decides so; returns its id.
+
+    ``before`` is the detail of the monitor's status until now.
+    """
+    unconfirmed = _unconfirmed(results(platform, result.monitor), result)
+    keep_result(platform, result, unconfirmed)
     alert = alert_of(result, decisions)
+    if not alert and unconfirmed:
+        alert = before.get("alert") or ""  # too few rows do not show that the drift is gone
 
-    def record(run: str) -> None:
+    def record(run: str, alert: str) -> None:
         with control(platform, _WHO) as commands:
             record_found(commands, result, run, platform.clock.now(), alert, decisions)
 
-    record("")  # drift is on record even if its run cannot start
-    run = act(result, decisions, partial(begin, platform))
+    record("", alert)  # drift is on record even if its run cannot start
+    try:
+        run = act(result, decisions, partial(begin, platform))
+    except Exception as error:
+        record("", f"{result.text}; retraining failed: {failure_of(error).why}")
+        raise
     if run:
-        record(run)
+        record(run, alert)
     return run
+
+
+def _unconfirmed(earlier: Sequence[Data], result: DriftResult) -> list[str]:
+    """The columns and segments that drifted before, and now have too few rows to compare."""
+    if not earlier or earlier[-1]["version"] != result.version:
+        return []
+    last, skipped = earlier[-1], set(result.report.skipped)
+    was_stale = any(source["stale"] for source in last.get("freshness", ()))
+    # Drift during a gap in the data had no alert of its own.
+    names = [] if was_stale else [*last["drifted"], *last.get("unconfirmed", ())]
+    return sorted(
+        name
+        for name in set(names)
+        if not result.evidence.compared or skipped & {name, name.partition(" of ")[2]}
+    )
 
 
 def act(result: DriftResult, decisions: Mapping[str, Decision], train: Train) -> str:
@@ -118,7 +152,7 @@ def record_found(
         check = f"check what loads {sources}: an ingest, or the workers in tondo status"
         drifted = replace(drifted, message=f"{late}. {result.text}", operator_message=check)
     detail = {"at": now, "rows": result.rows, "version": result.version, "run": run or None}
-    detail["alert"] = alert or None
+    detail |= {"alert": alert or None, "problem": None, "failures": None}
     rules = {
         name: (isinstance(decision, Retrain) or decision.alert, decision.why)
         for name, decision in (decisions or {}).items()
@@ -127,9 +161,10 @@ def record_found(
     commands.ask("record_check", {"name": result.monitor, "status": status, "rules": rules})
 
 
-def record_failure(commands: Control, monitor: str, why: str, now: int) -> None:
-    """Records that a monitor could not be checked."""
-    status = Status(0, UNKNOWN, (Condition(DRIFTED, False, UNKNOWN, why),), {"at": now})
+def record_failure(commands: Control, monitor: str, why: str, now: int, failures: int = 1) -> None:
+    """Records that a monitor could not be checked, so many times in a row. Its alert stays."""
+    detail = {"at": now, "problem": why, "failures": failures}
+    status = Status(0, UNKNOWN, (Condition(DRIFTED, False, UNKNOWN, why),), detail)
     commands.ask("record_check", {"name": monitor, "status": status_data(status), "rules": None})
 
 
@@ -141,11 +176,12 @@ def _phase(result: DriftResult) -> str:
     return DRIFTED if result.evidence.drifted else STEADY
 
 
-def keep_result(platform: Platform, result: DriftResult) -> None:
-    """Adds the result of a check to those of its monitor."""
+def keep_result(platform: Platform, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
+    """Adds the result of a check to those of its monitor, with the drift that it left open."""
+    data = result.data() | ({"unconfirmed": list(unconfirmed)} if unconfirmed else {})
     path = _path(platform, result.monitor)
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_whole(path, [*results(platform, result.monitor), result.data()][-_KEPT:])
+    write_whole(path, [*results(platform, result.monitor), data][-_KEPT:])
 
 
 def results(platform: Platform, monitor: str) -> list[Data]:

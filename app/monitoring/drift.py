@@ -53,6 +53,8 @@ from tondo.training.package.columns import input_values, text_outputs
 
 Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
+_NAMED = 10
+"""How many drifted columns, and segments of each, a line names."""
 Window = tuple[int, int]
 """Start and end in UTC µs; the end is not included."""
 
@@ -62,6 +64,7 @@ class DriftResult:
     """A monitor's result: ``rows`` of the window, compared with the champion's training rows.
 
     ``freshness`` has each source, if the monitor checks it; ``missing``, what the rows may lack.
+    ``is_by_key`` if the segments are those of an entity's key.
     """
 
     monitor: str
@@ -72,6 +75,7 @@ class DriftResult:
     report: DriftReport
     freshness: tuple[Freshness, ...] = ()
     missing: str = ""
+    is_by_key: bool = False
 
     @property
     def evidence(self) -> DriftEvidence:
@@ -90,7 +94,27 @@ class DriftResult:
             return f"{about}: the window has no data, so nothing was compared"
         if not self.evidence.compared:
             return f"{about}: too few to compare any column"
-        return f"{about}: {len(self.evidence.drifted)} of {self.evidence.compared} columns drifted"
+        text = f"{about}: {len(self.evidence.drifted)} of {self.evidence.compared} columns drifted"
+        if self.evidence.drifted:
+            text += f": {self._drifted()}"
+        if skipped := len(self.report.skipped):
+            text += f"; {skipped} more columns or segments had too few rows to compare"
+        return text
+
+    def _drifted(self) -> str:
+        """The drifted columns with their segments, those that drifted most first."""
+        segments: dict[str, list[str]] = {}
+        for feature in self.report.drifted:
+            segments.setdefault(feature.feature, []).append(feature.segment)
+        return _some([column + self._where(names) for column, names in segments.items()])
+
+    def _where(self, segments: Sequence[str]) -> str:
+        named = [segment for segment in segments if segment]
+        if not named:
+            return ""
+        if self.is_by_key:  # alerts leave the platform, where an erasure cannot follow
+            named = [f"{len(named)} of the values of {named[0].partition('=')[0]}"]
+        return f" ({'overall and ' if '' in segments else ''}for {_some(named)})"
 
     def data(self) -> Data:
         """JSON-able data, with the columns that drifted most first."""
@@ -109,6 +133,11 @@ class DriftResult:
             "freshness": [source.data() for source in self.freshness],
             "columns": [_column(feature) for feature in self.report.features],
         }
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - _NAMED} more" if len(names) > _NAMED else ""
+    return ", ".join(names[:_NAMED]) + more
 
 
 def check_drift(platform: Platform, monitor: str, window: Window, advance: Advance) -> DriftResult:
@@ -143,8 +172,9 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
         sources = (view.view.source for view in package.plan.views)
         freshness = tuple(freshness_of(platform.lake(), sources, window[1], spec.freshness))
     advance("done", 2, 2)
+    is_by_key = spec.segment in package.plan.key_columns
     return DriftResult(
-        monitor, spec.family, champion.version, covered, rows, report, freshness, missing
+        monitor, spec.family, champion.version, covered, rows, report, freshness, missing, is_by_key
     )
 
 

@@ -4,17 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from pathlib import Path
+
+import orjson
 
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.own_monitors import monitors_to_change
 from tondo.app.control.policies import served_models, services_of
+from tondo.app.control.retries import backoff
 from tondo.app.control.service_levels import WINDOW
 from tondo.app.monitoring.served_check import latest_check
 from tondo.app.platform.compose import Platform
-from tondo.features.durations import DAY
+from tondo.app.platform.job_files import write_whole
+from tondo.features.durations import DAY, MINUTE
 
 _WHO = "platform"
+_RETRY = 2 * MINUTE
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +50,42 @@ class RegularChecks:
         for stored in deployments:
             service = services.get(stored.resource.spec["family"], "")
             if stored.resource.name in asked and service:
-                last = latest_check(self.platform, service)
-                times[service] = stored.created_at if last is None else int(last["at"])
+                times[service] = _due(self.platform, service, stored.created_at)
         due = min(times, key=times.__getitem__, default="")
-        return bool(due) and now >= times[due] + DAY and self.check(due)
+        if not due or now < times[due]:
+            return False
+        attempts = _attempts(self.platform, due)[0]
+        if not self.check(due):
+            return False
+        self.platform.home.checks.mkdir(parents=True, exist_ok=True)
+        write_whole(_path(self.platform, due), {"count": attempts + 1, "at": now})
+        return True
+
+
+def failed_attempts(platform: Platform, service: str) -> int:
+    """How many checks of a service in a row have ended without a result; the latest may run."""
+    return max(_attempts(platform, service)[0] - 1, 0)
+
+
+def _due(platform: Platform, service: str, deployed_at: int) -> int:
+    """When to check a service (UTC µs). One whose check fails must not keep the others waiting."""
+    attempts, at = _attempts(platform, service)
+    if attempts:
+        return at + backoff(attempts - 1, _RETRY, DAY)
+    last = latest_check(platform, service)
+    return (deployed_at if last is None else int(last["at"])) + DAY
+
+
+def _attempts(platform: Platform, service: str) -> tuple[int, int]:
+    """How many checks were started since the last result, and when the latest was (UTC µs)."""
+    try:
+        attempts = orjson.loads(_path(platform, service).read_bytes())
+    except (FileNotFoundError, ValueError):
+        return 0, 0
+    last = latest_check(platform, service)
+    has_result = last is not None and last["at"] >= attempts["at"]
+    return (0, 0) if has_result else (attempts["count"], attempts["at"])
+
+
+def _path(platform: Platform, service: str) -> Path:
+    return platform.home.checks / f"{service}.json.attempts"

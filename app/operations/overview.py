@@ -23,22 +23,14 @@ def home(platform: Platform, who: Identity) -> Data:
     deployments = visible(levels, who, lambda row: str(row["project"]))
     return {
         "at": written(platform.clock.now()),
-        "needed": [*_down(platform), *needed(platform, who)],
+        "needed": needed(platform, who),
         "deployments": [{**row, "traffic": counts.get(row["model"])} for row in deployments],
         "streams": visible(partitions(platform), who, lambda row: str(row["project"])),
     }
 
 
-def _down(platform: Platform) -> list[Data]:
-    """That the cluster does not run, which only commands on its machine can find out."""
-    if platform.cluster() is not None:
-        return []
-    about = {"text": "is not running", "hint": "Run: tondo up", "since": None}
-    return [{"kind": "Platform", "name": "cluster", **about}]
-
-
 def needed(platform: Platform, who: Identity) -> list[Data]:
-    """What needs attention: alerts that go on, and deployments that wait."""
+    """What needs attention: open alerts, what is not being checked, and deployments that wait."""
     rows = {}
     for alert in alerts(platform, who):
         if alert["ended"] is None:

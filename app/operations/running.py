@@ -21,6 +21,7 @@ from tondo.app.lifecycle.alerting import list_alerts, silence_alerts
 from tondo.app.lifecycle.next_step import example_of, predict_command
 from tondo.app.lifecycle.rollouts import check_outcomes, order, rollout_of
 from tondo.app.lifecycle.service_levels import service_levels
+from tondo.app.lifecycle.unchecked import outage_rows, unchecked_rows
 from tondo.app.models.explaining import explain
 from tondo.app.monitoring import acting
 from tondo.app.monitoring.live_quality import Period, live_quality
@@ -208,8 +209,17 @@ def test_alerts(platform: Platform) -> Data:
 @operation("GET", "/alerts", Role.VIEWER, Scope.CHOSEN)
 def alerts(platform: Platform, who: Identity) -> list[Data]:
     """The alerts of the last 30 days, the latest first."""
-    home = homes_in(platform)
-    return visible(list_alerts(platform), who, lambda row: home(row["resource"]))
+    home, recorded = homes_in(platform), list_alerts(platform)
+
+    def may_see(address: str) -> bool:
+        return who.may(Role.VIEWER, home(address))
+
+    rows = [row for row in recorded if may_see(row["resource"])]
+    return [
+        *unchecked_rows(platform, may_see),
+        *outage_rows(recorded, may_see),
+        *rows,
+    ]
 
 
 @operation("POST", "/silences", Role.OWNER, Scope.CHOSEN)

@@ -76,6 +76,8 @@ class Home:
     """The record of the cluster that ``up`` started or joined."""
     serving_state = _Place("run/serving.json")
     """The models that the control loop last sent to the replicas."""
+    alert_checks = _Place("run/alert-checks.json")
+    """When the control loop last checked for alerts, and which checks have no result."""
     spool = _Place("run/predictions")
     """Prediction records on their way to the lake."""
     work = _Place("run/work")

@@ -10,6 +10,7 @@ from tondo.app.control import progress
 from tondo.app.control.alert_book import AlertBook, Noted
 from tondo.app.control.catalog import PHASE, Catalog, Event
 from tondo.app.control.specs import CHAMPION
+from tondo.app.control.version_facts import CHOICES
 from tondo.training.gallery import Audit, AuditEntry, Gallery
 
 RULE: Final = "rule"
@@ -124,7 +125,7 @@ def _of_phase(catalog: Catalog, event: Event) -> Happening:
 def _of_alert(catalog: Catalog, alert: Noted) -> Happening:
     happening, (kind, _, name) = Happening(alert.id, alert.since), alert.resource.partition("/")
     stored = catalog.find(kind, name)
-    if alert.kind == RULE or stored is None or "family" not in stored.resource.spec:
+    if alert.kind not in CHOICES["alert"] or stored is None or "family" not in stored.resource.spec:
         return happening
     return replace(
         happening,

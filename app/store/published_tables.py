@@ -16,6 +16,8 @@ class PublishedTables:
             hint = "Set lake.catalog to the name of a catalog in .pyiceberg.yaml."
             raise BadInput("there is no catalog to publish tables in", hint)
         self._publisher = platform.publisher()
+        self.has_run = False
+        """Whether the last update got far enough for ``problem`` to know."""
 
     def update(self) -> list[dict[str, Any]]:
         """Publishes the tables that have changed since the last time, and says what became of each.
@@ -23,7 +25,12 @@ class PublishedTables:
         A table that cannot be published has a ``problem`` and a ``hint``, and is tried again the
         next time.
         """
-        updated, problems = self._publisher.run(), self._publisher.problems.copy()
+        try:
+            updated, problems = self._publisher.run(), self._publisher.problems.copy()
+        except Exception:
+            self.has_run = False
+            raise
+        self.has_run = True
         return [
             {
                 "table": name,

@@ -22,6 +22,7 @@ def list_command(output: OutputOption = Output.table) -> None:
         "RESOURCE": lambda row: row["resource"],
         "ALERT": lambda row: row["text"],
         "DELIVERY": lambda row: row["delivery"],
+        "HINT": lambda row: row["hint"] if row["ended"] is None else "",
     }
     show_list(here().alerts(), columns, output, none="no alerts")
 

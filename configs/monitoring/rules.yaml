@@ -50,7 +50,13 @@ groups:
           runbook: docs/troubleshooting.md#requests-fail
 
       - alert: TondoModelDoesNotLoad
-        expr: increase(ray_tondo_model_cache_total{event="failures"}[15m]) > 0
+        # A replica's counter appears with its first failure, which increase() alone would miss.
+        expr: >
+          increase(ray_tondo_model_cache_total{event="failures"}[15m]) > 0
+          or (
+            ray_tondo_model_cache_total{event="failures"} > 0
+            unless last_over_time(ray_tondo_model_cache_total{event="failures"}[1h] offset 15m)
+          )
         labels: {severity: ticket}
         annotations:
           summary: A replica could not load a model

@@ -79,6 +79,7 @@ class Publisher:
         ``problems`` then has the tables that could not be published.
         """
         locations = self._heads.locations()
+        self.problems = {name: e for name, e in self.problems.items() if name in locations}
         changed = [name for name, place in locations.items() if self._published.get(name) != place]
         if not changed:
             return []

@@ -1,0 +1,112 @@
+"""Finds trainings and materializations that a schedule or rule started, and that failed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from tondo.app.control.alerts import Alert, AutomationKind, Finding, Unknown
+from tondo.app.control.catalog import Catalog
+from tondo.app.control.resources import Stored
+from tondo.app.control.retraining import ACTED
+from tondo.app.control.runs import FAILED, SUCCEEDED, UNCHANGED, message_of
+from tondo.features.durations import MINUTE
+
+_TO_RECOVER = MINUTE
+"""A schedule tries again at each look, so an error has to last before it raises an alert."""
+
+
+class _Failure(NamedTuple):
+    """A training of a family that ``starter``, a schedule or rule, began ``at`` UTC µs."""
+
+    at: int
+    starter: Stored
+    family: str
+    text: str
+    hint: str
+
+
+def training_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
+    """An alert for each failed automatic training, until a later one of the family succeeds."""
+    starters = {each.resource.address: each for each in catalog.list("Rule", "Schedule")}
+    if not starters:
+        return
+    failures = [*_failed_runs(catalog, starters), *_failed_starts(starters)]
+    failures.sort(key=lambda failure: failure.at)
+    latest = {(each.starter.resource.address, each.family): each for each in failures}
+    by_resource: dict[str, list[_Failure]] = {}
+    for failure in latest.values():
+        family = catalog.find("ModelFamily", failure.family)
+        if family is not None and not _has_recovered(catalog, failure):
+            # The alert must be in the model's project, which that of a rule need not be.
+            is_same = family.resource.project == failure.starter.resource.project
+            subject = failure.starter if is_same else family
+            by_resource.setdefault(subject.resource.address, []).append(failure)
+    for schedule in starters.values():
+        is_training = schedule.resource.kind == "Schedule" and schedule.resource.spec["family"]
+        finding = _refusal(schedule, "training", now) if is_training else None
+        if finding is not None and finding.resource not in by_resource:
+            yield finding
+    for address, (first, *others) in by_resource.items():
+        also = sorted({each.family for each in others} - {first.family})
+        text = f"{first.text} (also failed: {', '.join(also)})" if also else first.text
+        yield Alert(address, "training", text, first.hint)
+
+
+def materialization_alerts(catalog: Catalog, now: int) -> Iterator[Finding]:
+    """An alert for each schedule of a view whose last job failed, or that cannot start one."""
+    for schedule in catalog.list("Schedule"):
+        if not (view := schedule.resource.spec.get("view")):
+            continue
+        last = schedule.status.condition("LastRunSucceeded")
+        if last is not None and not last.status:
+            text = f"the last scheduled materialization of {view} failed: {last.message}"
+            hint = f"Run: tondo features materialize {view}"
+            yield Alert(schedule.resource.address, "materialization", text, hint)
+        elif finding := _refusal(schedule, "materialization", now):
+            yield finding
+
+
+def _failed_runs(catalog: Catalog, starters: dict[str, Stored]) -> Iterator[_Failure]:
+    for run in catalog.in_phase("Run", FAILED):
+        starter = starters.get(str(run.status.detail.get("by")))
+        if starter is not None and run.created_at >= starter.created_at:
+            family, by = run.resource.spec["model"], starter.resource.address
+            text = f"the training of {family} that {by} started failed: {message_of(run)}"
+            hint = f"For details: tondo runs show {run.resource.name}"
+            hint += f"; to train again: tondo train {family}"
+            yield _Failure(run.created_at, starter, family, text, hint)
+
+
+def _failed_starts(starters: dict[str, Stored]) -> Iterator[_Failure]:
+    """The trainings that rules gave up on before there was a run."""
+    for address, rule in starters.items():
+        acted = rule.status.condition(ACTED)
+        if rule.resource.spec.get("then") != "retrain" or acted is None or acted.status:
+            continue
+        if acted.reason in ("Refused", FAILED):
+            version, _, why = acted.message.partition(": ")
+            family = version.rpartition(":")[0]
+            text = f"{address} could not start a training of {family}: {why}"
+            yield _Failure(acted.at, rule, family, text, f"Run: tondo train {family}")
+
+
+def _has_recovered(catalog: Catalog, failure: _Failure) -> bool:
+    """Whether a later run trained the family to the end, whoever started it."""
+    return any(
+        run.status.phase == UNCHANGED
+        or (run.status.phase == SUCCEEDED and run.status.detail.get("version"))
+        for run in catalog.starting("Run", f"{failure.family}-")
+        if run.created_at > failure.at and run.resource.spec["model"] == failure.family
+    )
+
+
+def _refusal(schedule: Stored, kind: AutomationKind, now: int) -> Finding | None:
+    """That a schedule cannot start its work, if so."""
+    if schedule.status.phase != "Refused":
+        return None
+    address, refused = schedule.resource.address, schedule.status.conditions[0]
+    if now - refused.at < _TO_RECOVER:
+        return Unknown(address)
+    text = f"the scheduled {kind} cannot start: {refused.message}"
+    return Alert(address, kind, text, f"Run: tondo why {address}")

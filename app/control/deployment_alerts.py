@@ -1,0 +1,80 @@
+"""Finds deployments that serve nothing, or whose new version failed: pure functions."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from tondo.app.control.alerts import Alert, Finding, Unknown
+from tondo.app.control.deployment import OUTAGES, no_replica_serves
+from tondo.app.control.progress import (
+    ROLLED_BACK,
+    ROLLING_BACK,
+    STEADY,
+    Progress,
+    progress_of,
+)
+from tondo.app.control.resources import Stored
+from tondo.features.durations import MINUTE
+
+TO_SERVE = 3 * MINUTE
+"""How long a deployment may wait for its first version, or for any replica."""
+TO_RELOAD = MINUTE
+"""How long running replicas may take to load a version that was served before."""
+
+
+def rollout_alerts(deployments: Iterable[Stored]) -> Iterator[Finding]:
+    """An alert for each new version that was refused or rolled back while another is served."""
+    for address, progress in _unsteady(deployments):
+        if progress.serving is None or progress.target is None:
+            continue
+        if progress.phase in (ROLLING_BACK, ROLLED_BACK) or _is_refused(progress):
+            version = progress.target.version
+            yield Alert(address, "rollout", progress.message, progress.hint, version)
+        elif progress.retries:
+            yield Unknown(address)
+
+
+def unserved_alerts(
+    deployments: Iterable[Stored], training: Collection[str], started: int, now: int
+) -> Iterator[Finding]:
+    """An alert for each deployment that answers no request.
+
+    ``training`` are the families with a run in progress. Waiting counts from when the control loop
+    ``started`` (UTC µs), because nothing could be loaded while the platform was down.
+    """
+    for stored in deployments:
+        if stored.status.phase == STEADY:
+            continue
+        address, progress = stored.resource.address, progress_of(stored.status)
+        if progress.serving is not None and not no_replica_serves(progress):
+            continue
+        waited = now - max(progress.since or stored.created_at, started)
+        if progress.serving is not None:
+            is_due = waited >= (TO_SERVE if progress.operator_message in OUTAGES else TO_RELOAD)
+        elif progress.target is None and stored.resource.spec["family"] in training:
+            is_due = False
+        else:
+            is_due = _is_refused(progress) or waited >= TO_SERVE
+        hint = progress.hint or f"Run: tondo why {address}"
+        yield Alert(address, "unserved", _unserved(progress), hint) if is_due else Unknown(address)
+
+
+def _unsteady(deployments: Iterable[Stored]) -> Iterator[tuple[str, Progress]]:
+    for stored in deployments:
+        if stored.status.phase != STEADY:
+            yield stored.resource.address, progress_of(stored.status)
+
+
+def _is_refused(progress: Progress) -> bool:
+    """Whether the target was refused for good, or again after a retry."""
+    verdict = progress.verdict
+    if verdict is None or not verdict.refused:
+        return False
+    return not verdict.again or progress.retries > 0
+
+
+def _unserved(progress: Progress) -> str:
+    message = progress.message.replace("; nothing is served", "")
+    detail = progress.operator_message
+    why = message if detail in message else f"{message} ({detail})"
+    return f"nothing is served: {why or 'the control loop has not processed it yet'}"

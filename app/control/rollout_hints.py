@@ -1,0 +1,47 @@
+"""The hints in a deployment's status.
+
+Each command is complete, and ends with a semicolon or with the hint, so that it can be copied.
+"""
+
+from __future__ import annotations
+
+
+def after_refusal(name: str, advice: str = "", *, has_fallback: bool) -> str:
+    """What to do about a refused or rolled back version; ``has_fallback`` if another is served."""
+    steps = f"retry: tondo rollout resume {name}"
+    if has_fallback:
+        steps += f"; to abandon the version: tondo rollout undo {name} --reason abandoned"
+    return f"{advice.removesuffix('.')}; to {steps}" if advice else f"To {steps}"
+
+
+def without_version(family: str, reference: int | str) -> str:
+    """What to do if the version or alias of a deployment does not exist."""
+    listing = f"see the versions: tondo models list {family}"
+    if reference == "champion":
+        return f"To train and promote a version: tondo train {family} --promote; to {listing}"
+    return f"To {listing}"
+
+
+def unfamiliar(name: str) -> str:
+    """What to do if the inputs differ from the training data."""
+    return f"Check these features. If they are correct: {_promote(name, 'inputs-checked')}"
+
+
+def frozen(name: str) -> str:
+    """What to do while the error budget is spent."""
+    return f"To see the budget: tondo slo; if the version cannot wait: {_promote(name, 'urgent')}"
+
+
+def inconclusive(name: str) -> str:
+    """What to do about a stage with too few requests."""
+    abort = f"tondo rollout abort {name} --reason inconclusive"
+    return f"Wait for more requests, or go on: {_promote(name, 'accepted')}; to roll back: {abort}"
+
+
+def paused(name: str) -> str:
+    """How to continue a paused rollout."""
+    return f"To continue: tondo rollout resume {name}"
+
+
+def _promote(name: str, reason: str) -> str:
+    return f"tondo rollout promote {name} --reason {reason}"

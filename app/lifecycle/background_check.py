@@ -1,0 +1,92 @@
+"""Repeats a check in a thread, because what it asks may be slow or never answer."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+from tondo.app.control.alerts import NOT_YET, Unknown, failure_of
+from tondo.app.control.retries import backoff
+from tondo.features.clock import Clock
+from tondo.features.durations import SECOND, duration
+
+T = TypeVar("T")
+_MOST_THREADS = 3
+"""A thread cannot be stopped, so attempts that hang must not pile up."""
+_REST = 20
+"""The pause after an attempt is so many times its duration, within the bounds of its timing."""
+
+
+@dataclass(frozen=True, slots=True)
+class Timing:
+    """The shortest and longest pause between attempts, and when one has timed out; all in µs."""
+
+    shortest: int
+    longest: int
+    timeout: int
+
+
+class BackgroundCheck(Generic[T]):
+    """The latest result of ``check``. It is ``Unknown`` at first, after an error or a timeout."""
+
+    def __init__(self, check: Callable[[], T], clock: Clock, timing: Timing) -> None:
+        self._check, self._clock, self._timing = check, clock, timing
+        self.result: T | Unknown = Unknown(why=NOT_YET)
+        self._threads: list[threading.Thread] = []
+        self._began = self._due = self._failures = self._attempts = self._reported = 0
+        self._is_running = False
+        self._lock = threading.Lock()
+
+    def start(self) -> threading.Thread | None:
+        """Starts an attempt if one is due, and returns its thread."""
+        now = self._clock.now()
+        with self._lock:
+            if self._is_running and now - self._began >= self._timing.timeout:
+                why = f"it did not finish within {duration(self._timing.timeout)}"
+                self._record(Unknown(why=why), now)
+            self._threads = [thread for thread in self._threads if thread.is_alive()]
+            is_early = self._began <= now < self._due  # unless the clock was set back
+            if self._is_running or is_early or len(self._threads) >= _MOST_THREADS:
+                return None
+            self._attempts += 1
+            thread = threading.Thread(
+                target=self._attempt, args=(self._attempts,), name="tondo:check", daemon=True
+            )
+            thread.start()
+            self._began, self._is_running = now, True
+            self._threads.append(thread)
+            return thread
+
+    def _attempt(self, number: int) -> None:
+        result: T | Unknown
+        try:
+            result = self._check()
+        except Exception as error:
+            result = failure_of(error)
+        with self._lock:
+            if number == self._attempts:
+                self._record(result, self._clock.now())
+            elif number > self._reported:  # slow, but still the latest answer
+                self.result = result
+            self._reported = max(self._reported, number)
+
+    def _record(self, result: T | Unknown, now: int) -> None:
+        shortest, longest = self._timing.shortest, self._timing.longest
+        if isinstance(result, Unknown):
+            pause = backoff(self._failures, shortest, longest)
+            self._failures += 1
+        else:
+            pause = min(max(_REST * (now - self._began), shortest), longest)
+            self._failures = 0
+        self.result, self._due, self._is_running = result, now + pause, False
+
+
+def refresh(*checks: BackgroundCheck[Any], wait: int = SECOND) -> None:
+    """Starts the checks that are due, and waits for them for at most ``wait`` µs in all."""
+    threads = [thread for check in checks if (thread := check.start())]
+    end = time.monotonic() + wait / SECOND
+    for thread in threads:
+        thread.join(max(end - time.monotonic(), 0))

@@ -1,0 +1,137 @@
+"""The record of when alerts were last checked, and of the checks that have no result."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+import orjson
+
+from tondo.app.control.alerts import NOT_YET, Alert, Unknown
+from tondo.app.control.outages import CHECKS
+from tondo.app.platform.job_files import write_whole
+from tondo.features.durations import MINUTE
+
+PATIENCE = 2 * MINUTE
+"""A check that fails for so long raises an alert."""
+_FIRST_RESULT = 10 * MINUTE
+"""The same for a check that has not finished once, which takes a while after a start."""
+_CHECKED: Mapping[str, str] = {
+    "budget": "error budgets",
+    "catalog": "the external catalog",
+    "data": "data expectations",
+    "disk": "free disk space",
+    "door": "the HTTP port",
+    "drift": "drift",
+    "materialization": "scheduled materializations",
+    "replicas": "replicas",
+    "rollout": "rollouts",
+    "skew": "served features",
+    "stale": "freshness",
+    "store": "the online store",
+    "stream": "stream workers",
+    "training": "automatic trainings",
+    "unserved": "deployments",
+}
+"""What each check is about. Other names are those of the control loop's chores."""
+
+
+@dataclass(frozen=True, slots=True)
+class Gap:
+    """A check without a result for a resource, or for any if that is empty.
+
+    It began at ``since`` (UTC µs) and has ``lasted`` so many µs while the control loop ran.
+    """
+
+    check: str
+    resource: str
+    why: str
+    since: int
+    lasted: int = 0
+
+    @property
+    def subject(self) -> str:
+        """The address under which it is shown."""
+        return self.resource or CHECKS
+
+    @property
+    def text(self) -> str:
+        """What is not known, and why."""
+        if self.check not in _CHECKED:
+            return f"the background task {self.check} failed: {self.why}"
+        return f"could not check {_CHECKED[self.check]}: {self.why}"
+
+    @property
+    def hint(self) -> str:
+        """The command that shows more."""
+        kind, _, name = self.resource.partition("/")
+        commands = {"FeatureService": f"features check {name}", "Monitor": f"monitor check {name}"}
+        return f"Run: tondo {commands.get(kind, 'status')}"
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether it raises an alert."""
+        return self.lasted >= (_FIRST_RESULT if self.why == NOT_YET else PATIENCE)
+
+
+def read_checks(path: Path) -> tuple[int | None, list[Gap]]:
+    """When the control loop last checked for alerts (UTC µs), and what it could not find out."""
+    try:
+        data = orjson.loads(path.read_bytes())
+        return data["at"], [Gap(**each) for each in data["gaps"]]
+    except (FileNotFoundError, ValueError, KeyError, TypeError):  # cut short by a power failure
+        return None, []
+
+
+class CheckLedger:
+    """Keeps the gaps of all checks in a file, so that a restart neither forgets nor ends them."""
+
+    def __init__(self, path: Path, exists: Callable[[str], bool]) -> None:
+        self._path, self._exists = path, exists
+        self._at, gaps = read_checks(path)
+        self._gaps: dict[str, dict[str, Gap]] = {}
+        for gap in gaps:
+            self._gaps.setdefault(gap.check, {})[gap.resource] = gap
+        self._updated: dict[str, int] = {}
+        self._is_changed = False
+
+    def update(self, check: str, unknowns: Iterable[Unknown], now: int) -> None:
+        """Records all that a check could not find out ``now``."""
+        elapsed = max(now - self._updated.get(check, now), 0)
+        self._updated[check] = now
+        before, reasons = self._gaps.get(check, {}), {u.resource: u.why for u in unknowns if u.why}
+        # Without any result, earlier gaps are neither closed nor confirmed.
+        kept = before if "" in reasons else {}
+        gaps = {address: gap for address, gap in kept.items() if address and self._exists(address)}
+        for address, why in reasons.items():
+            old = before.get(address)
+            if old is None or (old.why == NOT_YET != why and not old.is_overdue):
+                gaps[address] = Gap(check, address, why, now)
+            elif why == NOT_YET != old.why:
+                gaps[address] = old
+            else:
+                gaps[address] = replace(old, why=why, lasted=old.lasted + elapsed)
+        self._is_changed |= gaps.keys() != before.keys()
+        self._gaps[check] = gaps
+
+    def alerts(self) -> Iterator[Alert]:
+        """One alert for each resource whose checks keep failing."""
+        overdue: dict[str, list[Gap]] = {}
+        for gap in self._all():
+            if gap.is_overdue:
+                overdue.setdefault(gap.subject, []).append(gap)
+        for address, gaps in overdue.items():
+            yield Alert(address, "check", "; ".join(gap.text for gap in gaps), gaps[0].hint)
+
+    def save(self, checked_at: int | None = None) -> None:
+        """Writes the file if a gap opened or closed, or if all checks were run at a time."""
+        if checked_at is None and not self._is_changed:
+            return
+        self._at = self._at if checked_at is None else checked_at
+        self._path.parent.mkdir(parents=True, exist_ok=True)
+        write_whole(self._path, {"at": self._at, "gaps": [asdict(gap) for gap in self._all()]})
+        self._is_changed = False
+
+    def _all(self) -> list[Gap]:
+        return [gap for _, gaps in sorted(self._gaps.items()) for gap in gaps.values()]
