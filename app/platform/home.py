@@ -56,6 +56,10 @@ class Home:
     """What each model read and answered, in bins."""
     alerts = _Place("control/alerts.db")
     """Alerts, and which of them are silenced."""
+    outbox = _Place("control/outbox.db")
+    """The messages about alerts, for each receiver."""
+    services = _Place("control/services.json")
+    """The optional services that run whenever the platform does."""
     artifacts = _Place("artifacts")
     """Packages by digest."""
     copies = _Place("copies")
