@@ -199,7 +199,7 @@ def adapt_experiment(platform: Platform, experiment: str) -> Data:
     return adapt(platform, experiment)
 
 
-@operation("POST", "/alerts/test", Role.OPERATOR)
+@operation("POST", "/alerts/test", Role.OPERATOR, noted="Platform")
 def test_alerts(platform: Platform) -> Data:
     """Sends an alert and its end to all receivers now, to see whether they arrive."""
     send_test(platform)
