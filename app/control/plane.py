@@ -17,6 +17,7 @@ from tondo.app.control.dedicated_replicas import Scales
 from tondo.app.control.definitions import library_of
 from tondo.app.control.deployment import Deployment
 from tondo.app.control.experiments import Experiments
+from tondo.app.control.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.control.policies import policies_of, projects_in
 from tondo.app.control.production import held, was_champion
 from tondo.app.control.progress import VALIDATING, Candidate, Verdict, progress_of, status_of
@@ -190,7 +191,7 @@ class ControlPlane:
         observed = self._observed(stored, deployments)
         desired = Desired(
             deployments,
-            services=services_digest(services, self._policies()),
+            services=services_digest(services, self._policies(), self._projects()),
             actors=wanted_actors(library, self.caches, self.world.apart()),
             # Of two deployments of a model, the first by name counts.
             own=self._scales.own({d.model: d.replicas for d in deployments[::-1]}, observed.own),
@@ -209,7 +210,7 @@ class ControlPlane:
                 Served(m.name, m.version, m.digest, m.tier, m.arm, splits.get(m.name))
                 for m in last.models
             ),
-            pushed_services=services_digest(last.services, last.policies),
+            pushed_services=services_digest(last.services, last.policies, last.projects),
             generation=last.generation,
             replicas=self.world.replicas(),
             actors=self.world.actors(),
@@ -321,10 +322,11 @@ class ControlPlane:
         }
         models = tuple(self._model(served, known.get(served.digest)) for served in action.models)
         splits = tuple(served.split for served in action.models if served.split is not None)
-        digest = services_digest(last.services, last.policies)
+        digest = services_digest(last.services, last.policies, last.projects)
         same = (last.models, last.splits, digest) == (models, splits, action.services)
         generation, policies = last.generation + 1, self._policies()
-        state = last if same else DesiredState(models, services, generation, policies, splits)
+        new = DesiredState(models, services, generation, policies, splits, self._projects())
+        state = last if same else new
         # Saved before the push, so that a replica that starts now reads the new state.
         save_state(self.state_file, state)
         try:
@@ -340,6 +342,9 @@ class ControlPlane:
         if measured or not self.fetched:
             return measured
         return estimated_bytes(self.artifacts.size(whole))
+
+    def _projects(self) -> Mapping[str, str]:
+        return projects_by_subject(self.catalog.resources(*SERVED_KINDS))
 
     def _policies(self) -> tuple[ServingPolicy, ...]:
         kinds = ("Chain", "Deployment", "Project")
@@ -362,9 +367,13 @@ class ControlPlane:
         )
 
 
-def services_digest(services: Services, policies: Iterable[ServingPolicy] = ()) -> str:
-    """A digest of the feature services and the serving policies."""
-    content = [list(services), [asdict(policy) for policy in policies]]
+def services_digest(
+    services: Services,
+    policies: Iterable[ServingPolicy] = (),
+    projects: Mapping[str, str] | None = None,
+) -> str:
+    """A digest of the feature services, the serving policies and the projects of served names."""
+    content = [list(services), [asdict(policy) for policy in policies], dict(projects or {})]
     return hashlib.sha256(canonical(content)).hexdigest()[:16]
 
 
