@@ -16,7 +16,7 @@ from tondo.app.monitoring.acting import results
 from tondo.app.monitoring.latest_answers import latest_answers
 from tondo.app.monitoring.served_check import record_of
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data, seen, visible
+from tondo.app.operations.permissions import Data, visible, visible_families
 from tondo.app.operations.subjects import homes_in
 from tondo.app.streaming.overview import dead_letters, streams
 from tondo.app.times import written
@@ -72,9 +72,8 @@ def prediction_record(
     recompute: Annotated[bool, Query(description="Also compute the features offline.")] = False,
 ) -> Data:
     """Who answered the request with this ``request_id``, and from which features."""
-    found = record_of(platform, request)
-    seen(who, platform, {"reference": found["model"]})
-    return record_of(platform, request, has_recomputed=True) if recompute else found
+    is_visible = visible_families(platform, who)
+    return record_of(platform, request, has_recomputed=recompute, is_visible=is_visible)
 
 
 @routes.add("GET", "/families/{family}/predictions", Role.VIEWER)

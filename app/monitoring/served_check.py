@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from tondo.app.control.progress import Verdict
 from tondo.app.errors import NotFound
-from tondo.app.models.explaining import logged_row
+from tondo.app.models.explaining import FamilyFilter, logged_row
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole
 from tondo.app.store import served_log
@@ -150,14 +150,20 @@ def consistency_gate(platform: Platform, service: str, within: int) -> Verdict:
     return Verdict(why, hint, again=True) if why else Verdict()
 
 
-def record_of(platform: Platform, request: str, *, has_recomputed: bool = False) -> Data:
+def record_of(
+    platform: Platform,
+    request: str,
+    *,
+    has_recomputed: bool = False,
+    is_visible: FamilyFilter | None = None,
+) -> Data:
     """Who answered a request, how well, and from which features.
 
     ``has_recomputed`` adds to each feature its value ``recomputed`` from the history of events, and
     whether that is the ``same``; None if it cannot be compared any more. Raises NotFound.
     """
     lake = platform.lake()
-    row = logged_row(lake, request)
+    row = logged_row(lake, request, is_visible)
     first = row.select([n for n in row.column_names if n in fixed_columns()]).to_pylist()[0]
     names = [name for name in row.column_names if name not in fixed_columns()]
     states = zip(names, first["states"], first["substitutes"], strict=True)

@@ -27,7 +27,15 @@ from tondo.app.monitoring import acting
 from tondo.app.monitoring.live_quality import Period, live_quality
 from tondo.app.operations.data import Until, end_of
 from tondo.app.operations.declaring import Advance, Scope, operation
-from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen, visible
+from tondo.app.operations.permissions import (
+    Data,
+    hidden_as,
+    of_caller,
+    refuse_without,
+    seen,
+    visible,
+    visible_families,
+)
 from tondo.app.operations.subjects import families_in, home_of, homes_in
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.http import ask_service
@@ -135,9 +143,7 @@ def decide_experiment(
 @operation("GET", "/explanation", Role.VIEWER, Scope.CHOSEN)
 def explain_prediction(platform: Platform, who: Identity, request: str, of: str = "") -> Data:
     """What each feature contributed to the prediction with this ``request_id``."""
-    explanation = explain(platform, request, of)
-    seen(who, platform, {"reference": explanation["model"]})
-    return explanation
+    return explain(platform, request, of, visible_families(platform, who))
 
 
 @operation("POST", "/monitors/{monitor}/check", Role.VIEWER, changes=False)
@@ -167,7 +173,8 @@ def predict(
     if chain is None:
         _served(platform, who, model)
     else:
-        seen(who, platform, {"kind": "Chain", "name": chain.name})
+        with hidden_as(who, "Model", model):
+            seen(who, platform, {"kind": "Chain", "name": chain.name})
     path = f"/v1/models/{quote(name)}/predict{'?explain=1' if explain else ''}"
     return dict(ask_service(platform, path, request.model_dump()))
 
@@ -175,9 +182,9 @@ def predict(
 def _served(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
     """What is served under a public name. Raises NotFound for what the caller may not see."""
     name = of_caller(platform, who).model_called(model)
-    with platform.catalog() as catalog:
+    with hidden_as(who, "Model", model), platform.catalog() as catalog:
         deployment, spec = deployment_of(name, catalog.list("Deployment"))
-    seen(who, platform, {"deployment": deployment.resource.name})
+        seen(who, platform, {"deployment": deployment.resource.name})
     return spec
 
 
