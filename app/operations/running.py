@@ -82,7 +82,7 @@ class Silence(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    resource: Annotated[str, Field(pattern="^[^/]+/[^/]+$")]
+    resource: Annotated[str, Field(pattern="^[^/]+(/[^/]+){1,2}$")]
     length: Annotated[str, Field(alias="for")]
     reason: str = ""
 
