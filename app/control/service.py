@@ -15,6 +15,7 @@ from tondo.app.control.consequences import TableSize
 from tondo.app.control.dependents import dependents_of
 from tondo.app.control.deployment import ORDERS
 from tondo.app.control.documents import document_of, resource_data, resource_from, status_from
+from tondo.app.control.limits import check_tiers
 from tondo.app.control.others_changes import plan_in, refuse_overtaken
 from tondo.app.control.plan import Plan
 from tondo.app.control.progress import progress_of, status_of
@@ -107,6 +108,7 @@ class ControlService:
             if users := dependents_of(resource, left):
                 what = f"{resource.address} is needed by {', '.join(users)}"
                 raise Conflict(what, "Delete those first.")
+        check_tiers(others, left)  # without its Project, a project has the default tier
         deletes = [Delete(s.resource.kind, s.resource.name, s.version) for s in deleted]
         self.catalog.write(deletes, actor, reason)
         return [document_of(stored) for stored in deleted]
