@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import Identity, Role
 from tondo.app.control.documents import document_of
 from tondo.app.lifecycle.service_levels import service_levels, traffic
@@ -45,7 +46,8 @@ def needed(platform: Platform, who: Identity) -> list[Data]:
         if resource.address not in named and who.may(Role.VIEWER, resource.project):
             conditions = document_of(stored)["status"]["conditions"]
             ready: Data = next((each for each in conditions if each["type"] == "Ready"), {})
-            about = {"text": ready.get("message", ""), "hint": ready.get("hint", "")}
+            hint = hint_for(who, ready.get("hint", ""), resource.project)
+            about = {"text": ready.get("message", ""), "hint": hint}
             since = ready.get("lastTransitionTime")
             row = {"kind": resource.kind, "name": resource.name, **about, "since": since}
             rows[resource.address, ""] = row

@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.chains import chains_in
 from tondo.app.control.kinds import kind_of
@@ -221,12 +222,12 @@ def alerts(platform: Platform, who: Identity) -> list[Data]:
     def may_see(address: str) -> bool:
         return who.may(Role.VIEWER, home(address))
 
-    rows = [row for row in recorded if may_see(row["resource"])]
-    return [
+    rows = [
         *unchecked_rows(platform, may_see),
         *outage_rows(recorded, may_see),
-        *rows,
+        *(row for row in recorded if may_see(row["resource"])),
     ]
+    return [{**row, "hint": hint_for(who, row["hint"], home(row["resource"]))} for row in rows]
 
 
 @operation("POST", "/silences", Role.OWNER, Scope.CHOSEN)

@@ -73,7 +73,8 @@ class Rules:
             spec = self._specs[key]
             return spec.when != DRIFT and self._look(rule, spec)
         except Exception as error:  # which must not stop the other rules
-            _log.warning("%s will try again: %s", rule.resource.address, error)
+            address = rule.resource.address
+            _log.warning("%s will try again: %s", address, error, extra={"resource": address})
             return False
 
     def _look(self, rule: Stored, spec: RuleSpec) -> bool:

@@ -2,38 +2,341 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
-from tests.control_bench import FAMILY, ControlBench
-from tondo.app.control.alerts import alerts_in
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import Status, make
+import pytest
+
+from tests.alert_bench import AlertBench
+from tests.control_bench import FAMILY
+from tondo.app.control.alerts import Unknown, budget_alerts
+from tondo.app.control.catalog import Delete, Put
+from tondo.app.control.level_ledger import LevelLedger
+from tondo.app.control.outages import CHECKS, Stopped
+from tondo.app.control.progress import Candidate, Verdict
+from tondo.app.control.resources import Condition, Status, make
+from tondo.app.control.runs import record, run_status
 from tondo.app.control.service_levels import Counts
+from tondo.app.errors import DamagedData, Unavailable
+from tondo.app.lifecycle import alerting
+from tondo.app.lifecycle.alerting import list_alerts
+from tondo.app.lifecycle.chores import Chores, Monitors
+from tondo.app.lifecycle.data_alerts import skew_alerts
+from tondo.app.lifecycle.unchecked import outage_rows, unchecked_rows
+from tondo.app.lifecycle.view_schedules import ViewSchedules
+from tondo.app.models import validation
+from tondo.app.monitoring import acting
+from tondo.app.monitoring.drift import DriftResult
+from tondo.app.monitoring.regular_checks import RegularChecks
+from tondo.app.monitoring.served_check import keep_check
+from tondo.app.platform.compose import Platform, open_platform
+from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+from tondo.features.testing import ManualClock
+from tondo.serving.monitoring import DriftReport, FeatureDrift
+
+TIMEOUT = Verdict("it did not finish within 120 s", again=True)
 
 
-def test_what_is_wrong_is_found_in_the_state(tmp_path: Path) -> None:
-    """A rollout that was taken back, drift, and a budget that would not last."""
-    bench = ControlBench(tmp_path)
+@pytest.fixture
+def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AlertBench:
+    """A control plane whose checks have all finished by the end of a round."""
+    refresh = alerting.refresh
+    monkeypatch.setattr(alerting, "refresh", lambda *checks: refresh(*checks, wait=MINUTE))
+    return AlertBench(tmp_path)
+
+
+@pytest.fixture
+def steady(bench: AlertBench) -> AlertBench:
+    """The same with a served version."""
     bench.register()
     bench.deploy()
-    bench.plane.step()
-    month = {FAMILY: Counts(1_000_000, 500)}
-    assert alerts_in(bench.catalog.list(), {FAMILY: Counts(100_000, 100)}, month.__getitem__) == []
+    assert bench.tick() == {}
+    return bench
+
+
+def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
+    """A rollout that was taken back, drift, and a budget that would not last."""
+    steady.world.unloadable[steady.gallery.get(FAMILY, steady.register()).digest] = "no operator"
+    steady.put("Monitor", "watch", family=FAMILY)
+    steady.catalog.set_status("Monitor", "watch", Status(1, "Drifted", (), {"alert": "it drifted"}))
+    alerts = steady.tick()
+    assert alerts.keys() == {"drift", "rollout"}
+    assert "no operator" in alerts["rollout"].text
+
+    def budgets(hour: Counts, month: Counts) -> dict[str, str]:
+        found = budget_alerts(steady.catalog.list(), {FAMILY: hour}, {FAMILY: month})
+        return {alert.kind: alert.text for alert in found}
+
+    assert budgets(Counts(100_000, 100), Counts(1_000_000, 500)) == {}
+    burning = budgets(Counts(98_000, 2_000), Counts(998_000, 2_000))
+    assert burning.keys() == {"budget", "spent"}
+    assert "20 times as many as the promised 0.999 allows" in burning["budget"]
+    assert budgets(Counts(), Counts(998_000, 2_000)).keys() == {"spent"}, "after a quiet hour"
+    assert budgets(Counts(1_000, 0, late=200), Counts(1_000)) == {
+        "late": "20% of 1,000 answers in the last hour took longer than the promised 50 ms"
+    }
+
+
+def test_a_refused_first_version_alerts_until_one_is_served(bench: AlertBench) -> None:
+    bench.judge.refused[bench.register()] = Verdict("a byte is wrong")
+    bench.deploy()
+    assert (
+        bench.tick()["unserved"].text == "nothing is served: version 1 was refused: a byte is wrong"
+    )
+    bench.restart(downtime=DAY)
+    bench.world.count = None
     bench.register()
-    bench.world.unloadable[bench.gallery.get(FAMILY, 2).digest] = "no such operator"
-    bench.plane.step()
-    bench.catalog.write([Put(make("Monitor", "watch", {"family": FAMILY}), 0)])
-    bench.catalog.set_status("Monitor", "watch", Status(1, "Drifted", (), {"alert": "it drifted"}))
-    month = {FAMILY: Counts(998_000, 2_000)}
-    found = alerts_in(bench.catalog.list(), {FAMILY: Counts(98_000, 2_000)}, month.__getitem__)
-    assert [(alert.resource, alert.kind) for alert in found] == [
-        ("Monitor/watch", "drift"),
-        ("Deployment/fraud", "rollout"),
-        ("Deployment/fraud", "budget"),
-        ("Deployment/fraud", "spent"),
+    assert bench.tick(SECOND).keys() == {"unserved"}, "the next one is not loaded yet"
+    bench.world.count = 2
+    assert bench.tick(SECOND) == {}
+    assert len(bench.recorded()) == 1
+
+
+def test_waiting_too_long_for_a_version_alerts_until_deletion(bench: AlertBench) -> None:
+    """Neither downtime nor a training in progress counts as waiting."""
+    bench.deploy()
+    bench.tick()
+    bench.restart(downtime=DAY)
+    assert bench.tick(MINUTE) == {}
+    run(bench, "1", "Running", "ann")
+    assert bench.tick(HOUR) == {}
+    run(bench, "1", "Failed", "ann")
+    assert bench.tick().keys() == {"unserved"}
+    bench.catalog.write([Delete("Deployment", "fraud", 1)])
+    assert bench.tick() == {}
+
+
+def test_a_served_version_that_no_longer_loads_alerts(steady: AlertBench) -> None:
+    steady.world.unloadable[steady.gallery.get(FAMILY, 1).digest] = "its file is gone"
+    steady.world.forget()
+    assert steady.tick() == {}
+    assert "its file is gone" in steady.tick(MINUTE)["unserved"].text
+    steady.restart()
+    steady.world.count = None
+    assert steady.tick(SECOND).keys() == {"unserved"}
+    steady.world.count, steady.world.unloadable = 2, {}
+    steady.world.forget()
+    assert steady.tick(SECOND) == {}
+
+
+def test_a_refused_later_version_alerts(steady: AlertBench) -> None:
+    steady.judge.refused[steady.register()] = Verdict("a byte is wrong")
+    assert steady.tick().keys() == {"rollout"}
+    steady.plane.ask("undo_rollout", {"name": "fraud", "reason": "abandoned"})
+    assert steady.tick() == {}
+
+
+def test_a_validation_timeout_is_retried_with_backoff(steady: AlertBench) -> None:
+    """It is never called a refusal, and alerts only once a retry has failed too."""
+    steady.judge.refused[steady.register()] = TIMEOUT
+    assert steady.tick() == {}
+    attempts = []
+    for minute in range(1, 32):
+        asked = len(steady.judge.asked)
+        steady.restart()
+        assert steady.tick(MINUTE).keys() == {"rollout"}
+        assert (steady.phase, "refused" in steady.message) == ("Validating", False)
+        attempts += [minute] * (len(steady.judge.asked) - asked)
+    assert attempts == [1, 3, 7, 15, 30]
+    steady.judge.refused.clear()
+    assert (steady.tick(15 * MINUTE), steady.served) == ({}, {2})
+    assert len(steady.recorded()) == 1
+
+
+@pytest.mark.parametrize(
+    ("why", "again"),
+    [("it did not finish within 120 s", True), ("it crashed its process (signal 11)", False)],
+)
+def test_only_a_timeout_of_the_child_is_temporary(monkeypatch: Any, why: str, again: bool) -> None:
+    def ask_child(*arguments: Any, timeout: float) -> bytes:
+        raise DamagedData(why)
+
+    monkeypatch.setattr("tondo.training.package.validation.ask_child", ask_child)
+    validate = validation.PackageValidator(SimpleNamespace(path=Path), lambda: None)
+    assert validate(FAMILY, Candidate(1, "timed out")).again == again
+
+
+def test_a_load_timeout_is_retried_under_one_alert(steady: AlertBench, monkeypatch: Any) -> None:
+    with monkeypatch.context() as slow:
+        slow.setattr(steady.world, "push", lambda state: None)
+        steady.register()
+        assert steady.tick() == {}
+        for _ in range(4):
+            assert "will be retried" in steady.tick(2 * MINUTE)["rollout"].text
+    assert (steady.tick(15 * MINUTE), steady.served) == ({}, {2})
+    assert len(steady.recorded()) == 1
+
+
+def run(bench: AlertBench, name: str, phase: str, by: str, **detail: Any) -> None:
+    """Records a training."""
+    bench.clock.moment += SECOND
+    status = run_status(phase, "no rows", bench.clock.moment, {"by": by, **detail})
+    record(bench.catalog, f"{FAMILY}-{name}", {"model": FAMILY, "job": ""}, status)
+
+
+@pytest.mark.parametrize("starter", ["Schedule/nightly", "Rule/again"])
+def test_a_failed_automatic_training_alerts_until_one_succeeds(
+    bench: AlertBench, starter: str
+) -> None:
+    bench.put_family()
+    bench.put("Schedule", "nightly", family=FAMILY, cron="0 0 * * *")
+    bench.put("Rule", "again", given="watch", then="retrain")
+    run(bench, "0", "Failed", "ann")
+    run(bench, "1", "Cancelled", starter)
+    assert bench.tick() == {}
+    run(bench, "2", "Failed", starter)
+    alert = bench.tick()["training"]
+    assert (alert.resource, alert.text.endswith("failed: no rows")) == (starter, True)
+    assert f"tondo runs show {FAMILY}-2;" in alert.hint
+    run(bench, "3", "Running", starter)
+    run(bench, "4", "Succeeded", "ann")  # on a sample
+    bench.restart()
+    assert bench.tick().keys() == {"training"}
+    run(bench, "5", "Succeeded", "ann", version=2)
+    assert bench.tick() == {}
+    run(bench, "3", "Failed", starter)
+    run(bench, "6", "Failed", starter)
+    assert bench.tick().keys() == {"training"}
+    bench.catalog.write([Delete(*starter.split("/"), 1)])
+    assert bench.tick() == {}
+
+
+def test_a_training_that_a_rule_cannot_start_alerts(bench: AlertBench) -> None:
+    bench.put_family()
+    bench.put("Rule", "again", given=FAMILY, when="alert", then="retrain")
+    failed = Condition("Acted", False, "Refused", f"{FAMILY}:1: no code", at=bench.clock.moment)
+    bench.catalog.set_status("Rule", "again", Status(1, "Watching", (failed,)))
+    assert bench.tick()["training"].text.endswith(f"a training of {FAMILY}: no code")
+
+
+def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench) -> None:
+    starts, outcome = list[int](), "the platform stopped before the job ended"
+    jobs = SimpleNamespace(
+        start=lambda view: starts.append(minute) is None, failure=lambda view: outcome
+    )
+    bench.put("Schedule", "daily", view="buying", cron="1 0 * * *")
+    schedules = ViewSchedules(bench.catalog, bench.clock, jobs)
+    for minute in range(12):
+        schedules()
+        assert bench.tick(MINUTE).keys() == ({"materialization"} if minute > 1 else set())
+    assert starts == [1, 3, 6, 11]
+    outcome = ""
+    schedules()
+    assert bench.tick() == {}
+
+
+def test_a_failing_chore_alerts_across_restarts(bench: AlertBench) -> None:
+    def fail() -> None:
+        raise Unavailable("the dashboard does not answer")
+
+    chores = Chores(bench.clock, {"MaintainLake": (DAY, fail)}, bench.alerting.note_chore)
+    for wait in (DAY, MINUTE, 2 * MINUTE):
+        assert bench.tick(wait) == {}
+        chores()
+    assert "MaintainLake failed: the dashboard does not answer" in bench.tick()["check"].text
+    bench.restart()
+    chores = Chores(bench.clock, {"MaintainLake": (DAY, lambda: None)}, bench.alerting.note_chore)
+    assert bench.tick(DAY).keys() == {"check"}
+    chores()
+    assert bench.tick() == {}
+
+
+def test_a_monitor_whose_job_dies_is_retried_and_alerts(bench: AlertBench) -> None:
+    bench.put("Monitor", "watch", family=FAMILY)
+    monitors = Monitors(bench.catalog, bench.clock, lambda names: True)
+    bench.clock.moment += DAY
+    starts = [minute for minute in range(20) if (monitors(), bench.tick(MINUTE))[0]]
+    assert starts == [0, 5, 15]
+    assert bench.tick()["check"].resource == "Monitor/watch"
+
+
+def drift(*columns: tuple[str, str, float], skipped: tuple[str, ...] = ()) -> DriftResult:
+    """The result of a check, from each column with its segment and PSI."""
+    features = [FeatureDrift(c, psi, 0.1, 0, 0, 0.05, 500, s) for c, s, psi in columns]
+    return DriftResult("watch", FAMILY, 1, (0, 1), 500, DriftReport(tuple(features), skipped))
+
+
+def test_drift_names_columns_and_segments_but_no_entity() -> None:
+    result = drift(
+        ("amount", "", 2), ("amount", "city=Oslo", 1), ("age", "city=Rome", 1), ("n", "", 0)
+    )
+    assert result.text.endswith("drifted: amount (overall and for city=Oslo), age (for city=Rome)")
+    assert "Oslo" not in replace(result, is_by_key=True).text
+    assert "1 more columns or segments had too few" in drift(("n", "", 0), skipped=("a",)).text
+
+
+def test_only_a_comparison_ends_drift(tondo: Any, monkeypatch: Any) -> None:
+    """Neither a failed check nor too few rows do, in all or in the segment that drifted."""
+    platform = open_platform()
+    with platform.catalog_writer("test") as catalog:
+        catalog.write([Put(make("Monitor", "watch", {"family": FAMILY}), 0)])
+
+    def check(result: DriftResult | None) -> tuple[bool, Any]:
+        def check_drift(*arguments: Any) -> DriftResult:
+            if result is None:
+                raise Unavailable("it timed out")
+            return result
+
+        monkeypatch.setattr(acting, "check_drift", check_drift)
+        assert tondo("monitor", "check", "watch", "--act").code == (result is None)
+        with platform.catalog() as catalog:
+            detail = catalog.get("Monitor", "watch").status.detail
+        return "amount" in (detail["alert"] or ""), detail["failures"]
+
+    drifted = drift(("amount", "city=Oslo", 1))
+    partly = drift(("amount", "", 0), skipped=("city=Oslo",))
+    assert [check(each) for each in (drifted, None, None, drift(), partly, partly)] == [
+        (True, failures) for failures in (None, 1, 2, None, None, None)
     ]
-    assert "no such operator" in found[1].text
-    slow = {FAMILY: Counts(1_000, 0, late=200)}
-    (late,) = (a for a in alerts_in(bench.catalog.list(), slow, slow.get) if a.kind == "late")
-    assert late.text == "20% of 1,000 answers in the last hour took longer than the promised 50 ms"
-    assert "20 times as many as the promised 0.999 allows" in found[2].text
+    assert check(drift(("amount", "city=Oslo", 0))) == check(drift()) == (False, None)
+    check(drifted)
+    assert check(replace(drift(), version=2)) == (False, None), "another version is served"
+
+
+def test_a_served_check_that_fails_backs_off_and_is_reported(tondo: Any, applied: Path) -> None:
+    """One without any values to compare says nothing about earlier mismatches either."""
+    clock = ManualClock(open_platform().clock.now() + 2 * DAY)
+    platform, starts = Platform(open_platform().settings, clock), list[int]()
+    LevelLedger(platform.home.levels).add({"a": {FAMILY: (100, 0, 0)}}, clock.now())
+    with platform.catalog_writer("test") as catalog:
+        for minute in range(10):
+            RegularChecks(platform, catalog, lambda _, at=minute: starts.append(at) is None)()
+            clock.advance(MINUTE)
+    assert starts == [0, 2, 6]
+    assert [each.why for each in skew_alerts(platform)] == [
+        "the daily check keeps ending without a result"
+    ]
+    keep_check(platform, "fraud", 0, 0)
+    assert list(skew_alerts(platform)) == [Unknown("FeatureService/fraud")]
+
+
+def test_not_checked_is_never_shown_as_all_clear(steady: AlertBench, monkeypatch: Any) -> None:
+    """Teams see that checks or parts fail, but not the details."""
+
+    def shown(is_operator: bool = True) -> list[str]:
+        def may_see(address: str) -> bool:
+            return is_operator
+
+        rows = unchecked_rows(steady.platform, may_see)
+        rows += outage_rows(list_alerts(steady.platform), may_see)
+        return [f"{row['resource']}: {row['text']}" for row in rows]
+
+    assert shown() == ["Platform/cluster: is not running, so nothing is checked"]
+    monkeypatch.setattr(Platform, "cluster", lambda platform: object())
+    assert shown() == shown(is_operator=False) == []
+    steady.clock.moment += 61 * SECOND
+    assert "has not checked for alerts since" in shown(is_operator=False)[0]
+    stopped = Stopped(store="redis://secret is away", disk=Unknown(why="it timed out"))
+    steady.alerting.note_outages(lambda: stopped)
+    steady.tick()
+    assert shown() == [f"{CHECKS}: could not check free disk space: it timed out"]
+    assert shown(is_operator=False) == [
+        f"{CHECKS}: some checks have no result, so alerts may be missing",
+        "Platform/online-store: the online store does not answer, so predictions lack features",
+    ]
+
+
+def test_commands_say_that_a_stopped_platform_checks_nothing(tondo: Any) -> None:
+    assert "nothing is checked" in tondo("alerts", "list").out

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,13 +12,18 @@ import pytest
 from tests.loopback import answering
 from tests.ports import free_port
 from tondo.app.control.alert_book import AlertBook
-from tondo.app.control.alerts import Alert
-from tondo.app.control.outages import KINDS, Stopped, outage_alerts, streams_in
+from tondo.app.control.alerts import NOT_YET, Alert, Unknown
+from tondo.app.control.catalog import Put
+from tondo.app.control.outages import KINDS, Stopped, part_findings, stream_findings, streams_in
 from tondo.app.control.resources import of_definition
+from tondo.app.lifecycle import outages as module
 from tondo.app.lifecycle.outages import Outages
+from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE
+from tondo.app.platform.settings import load_settings
 from tondo.features import Source
-from tondo.features.durations import MINUTE
+from tondo.features.durations import MINUTE, SECOND
+from tondo.features.testing import ManualClock
 
 SOURCE = Source(
     "flights_landed", table="lake.landed", stream="landings", event_time="at", available_at="known",
@@ -25,6 +31,14 @@ SOURCE = Source(
 )  # fmt: skip
 SOURCES = streams_in([of_definition(SOURCE)])
 STREAM = {"landings": "tondo:stream:landings:0: does not answer"}
+
+
+def outage_alerts(stopped: Stopped, sources: Any) -> list[Alert]:
+    """The alerts on all parts."""
+    parts = [each for findings in part_findings(stopped).values() for each in findings]
+    return [
+        each for each in (*parts, *stream_findings(stopped, sources)) if isinstance(each, Alert)
+    ]
 
 
 @pytest.mark.parametrize(
@@ -72,7 +86,9 @@ def test_looking_for_outages_ends_no_other_alert(tmp_path: Path) -> None:
 
 def test_a_disk_that_is_nearly_full_is_told(tmp_path: Path, monkeypatch: Any) -> None:
     """While there is still room to mend it."""
-    outages = Outages(SimpleNamespace(home=SimpleNamespace(root=tmp_path)), None)
+    outages = Outages(
+        SimpleNamespace(home=SimpleNamespace(root=tmp_path), clock=ManualClock(0)), None
+    )
     for free, found in ((LEAST_FREE, ""), (LEAST_FREE - 1, "less than 2 GiB are free in ")):
         room = SimpleNamespace(free=free)
         monkeypatch.setattr("shutil.disk_usage", {tmp_path: room}.__getitem__)
@@ -80,13 +96,44 @@ def test_a_disk_that_is_nearly_full_is_told(tmp_path: Path, monkeypatch: Any) ->
 
 
 def test_a_front_door_that_has_closed_is_an_outage() -> None:
-    """One that has not opened yet is none, since the platform is still starting."""
-    place = SimpleNamespace(http=f"http://127.0.0.1:{free_port()}")
-    outages = Outages(SimpleNamespace(cluster=lambda: place), None)
-    assert outages._door() == ""
+    """One that has not opened yet is unknown while the platform may still be starting."""
+    place = SimpleNamespace(http=f"http://127.0.0.1:{free_port()}", started_at=1.0)
+    platform = SimpleNamespace(cluster=lambda: place, clock=ManualClock(2 * SECOND))
+    outages = Outages(platform, None)
+    assert outages._door() == Unknown(why=NOT_YET)
     with answering(lambda *about: (200, b"ok")) as url:
         place.http = url
         assert outages._door() == ""
     assert outages._door().startswith(f"{url} does not answer: ")
+    platform.clock.advance(5 * MINUTE)
+    assert "does not answer" in Outages(platform, None)._door(), "after a restart of control"
     place.http = ""
     assert outages._door() == ""
+
+
+def test_a_stream_works_only_once_its_worker_has_answered(tmp_path: Path, monkeypatch: Any) -> None:
+    """A silent or missing worker is unknown at first, and a failing check stops no other."""
+    clock, worker = ManualClock(0), "tondo:stream:landings:0"
+    platform = Platform(load_settings(environ={"TONDO_HOME": str(tmp_path)}), clock)
+    with platform.catalog_writer("test") as catalog:
+        catalog.write([Put(of_definition(replace(SOURCE, partitions=1)), 0)])
+    running, health = [worker], {}
+    monkeypatch.setattr(module, "running_workers", lambda: running)
+    monkeypatch.setattr(module, "worker_health", lambda names: health)
+    monkeypatch.setattr(module, "unhealthy", lambda: 1 / 0)
+    outages, unknown = Outages(platform, None), {"landings": Unknown(why=NOT_YET)}
+
+    def after(seconds: int) -> Any:
+        clock.advance(seconds * SECOND)
+        return outages._streams()
+
+    assert (after(0), after(59), after(2)) == (unknown, unknown, STREAM)
+    health[worker] = {"failing": ""}
+    assert after(3) == {}
+    health.clear()
+    assert (after(120), after(6)) == (unknown, STREAM), "one missed answer is no outage"
+    running.clear()
+    assert after(60) == {"landings": f"{worker}: is not running"}
+    stopped = outages()
+    assert stopped.predictors == Unknown(why="ZeroDivisionError: division by zero")
+    assert stopped.store == ""

@@ -77,7 +77,7 @@ def test_a_deployment_waits_for_its_first_version(bench: Bench) -> None:
     ready = bench.catalog.get("Deployment", "fraud").status.condition("Ready")
     assert bench.phase == "Pending"
     assert ready is not None
-    assert "models promote" in ready.hint
+    assert f"tondo train {FAMILY} --promote;" in ready.hint
 
 
 def test_a_refused_candidate_leaves_the_last_good_version_serving(steady: Bench) -> None:

@@ -112,4 +112,4 @@ def test_overdue_events_raise_an_alert(tondo: Any, shop: Path) -> None:
     assert tondo("apply", shop, "--yes").code == 0
     (alert,) = stale_alerts(open_platform())
     assert (alert.resource, alert.kind) == ("Source/payments", "stale")
-    assert alert.text == "no event for longer than the 1h that shop promises"
+    assert alert.text == "no events for more than 1h (freshness SLO of shop)"

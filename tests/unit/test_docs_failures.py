@@ -19,15 +19,22 @@ FAULTS = {
     ],
     "a model raises errors": [
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
-        "unit/test_app_alerts::test_what_is_wrong_is_found_in_the_state",
+        "unit/test_app_alert_causes::test_what_is_wrong_is_found_in_the_state",
     ],
-    "answers are late": ["unit/test_app_alerts::test_what_is_wrong_is_found_in_the_state"],
+    "answers are late": ["unit/test_app_alert_causes::test_what_is_wrong_is_found_in_the_state"],
     "a new version does worse": [
         "scenarios/test_console::test_a_new_version_is_promoted_paused_and_taken_back",
-        "unit/test_app_alerts::test_what_is_wrong_is_found_in_the_state",
+        "unit/test_app_alert_causes::test_what_is_wrong_is_found_in_the_state",
     ],
     "a new version's files are damaged": [
         "scenarios/test_app_versions::test_a_damaged_package_is_refused"
+    ],
+    "a deployment serves nothing": [
+        "unit/test_app_alert_causes::test_a_refused_first_version_alerts_until_one_is_served"
+    ],
+    "validating or loading a version times out": [
+        "unit/test_app_alert_causes::test_a_validation_timeout_is_retried_with_backoff",
+        "unit/test_app_alert_causes::test_a_load_timeout_is_retried_under_one_alert",
     ],
     "the online store does not answer": [
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
@@ -60,6 +67,16 @@ FAULTS = {
     "a training worker ends": [
         "integration/test_training_on_ray::test_kills_change_nothing_but_the_time",
         "drills/test_machines::test_a_training_machine_and_the_head_may_die",
+    ],
+    "a schedule's or rule's training fails": [
+        "unit/test_app_alert_causes::test_a_failed_automatic_training_alerts_until_one_succeeds"
+    ],
+    "a scheduled materialization fails": [
+        "unit/test_app_alert_causes::test_an_interrupted_materialization_alerts_and_is_retried"
+    ],
+    "a check or background task keeps failing": [
+        "unit/test_app_alert_timelines::test_alerts_follow_their_causes",
+        "unit/test_app_alert_causes::test_a_failing_chore_alerts_across_restarts",
     ],
     "a schedule's time is missed": [
         "unit/test_app_schedules::test_missed_times_are_made_up_for_once_or_skipped"

@@ -1,0 +1,122 @@
+"""Every command in the hint of an alert or a rollout is complete, and parses as printed."""
+
+from __future__ import annotations
+
+import ast
+import random
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+import typer
+
+from tests.alert_bench import AlertBench
+from tests.control_bench import FAMILY
+from tondo.app.cli import app
+from tondo.app.control.progress import Verdict
+from tondo.app.errors import Conflict
+from tondo.features.durations import MINUTE
+
+APP = Path(__file__).parents[2] / "app"
+WITH_HINTS = (
+    *APP.glob("control/*alerts.py"),
+    *(APP / "control" / f"{name}.py" for name in ("deployment", "outages", "reconcile", "rollout")),
+    APP / "control" / "plane.py",
+    APP / "lifecycle" / "data_alerts.py",
+    APP / "lifecycle" / "expected_data.py",
+    APP / "lifecycle" / "unchecked.py",
+    APP / "models" / "validation.py",
+)
+TREE = typer.main.get_command(app)
+
+
+def commands_in(hint: str) -> list[list[str]]:
+    """The arguments of each command; it ends at a semicolon or with the hint."""
+    return [shlex.split(command) for command in re.findall(r"\btondo ([^;]*)", hint)]
+
+
+def assert_runs(arguments: list[str]) -> None:
+    """Parses a command as the command line does, without running it."""
+    assert not [word for word in arguments if re.search(r"[A-Z]{3}|…|\w[.,]$", word)], arguments
+    command, rest = TREE, arguments
+    while hasattr(command, "commands"):
+        command, rest = command.commands[rest[0]], rest[1:]
+    options = command.make_context("tondo", list(rest)).params
+    if arguments[0] == "rollout" and arguments[1] not in ("resume", "status"):
+        assert options["reason"], arguments
+
+
+@pytest.mark.parametrize(
+    "hint", ["tondo rollout resume", "tondo rollout undo a", "tondo why KIND", "tondo slo a b"]
+)
+def test_incomplete_commands_are_noticed(hint: str) -> None:
+    with pytest.raises((AssertionError, typer.TyperException)):
+        assert_runs(commands_in(hint)[0])
+
+
+def texts_in(node: ast.AST) -> list[str]:
+    """The string literals in some code, with a name in place of each expression."""
+    if isinstance(node, ast.JoinedStr):
+        return ["".join(p.value if isinstance(p, ast.Constant) else "x" for p in node.values)]
+    if isinstance(node, ast.Constant):
+        return [node.value] if isinstance(node.value, str) else []
+    return [text for child in ast.iter_child_nodes(node) for text in texts_in(child)]
+
+
+def test_every_command_in_the_source_of_alerts_parses() -> None:
+    texts = [text for path in WITH_HINTS for text in texts_in(ast.parse(path.read_text()))]
+    commands = [each for text in texts for each in commands_in(text) if each != ["x"]]
+    assert len(commands) > 20
+    for command in commands:
+        assert_runs(command)
+
+
+@pytest.mark.thorough
+def test_hints_of_generated_rollouts_run_as_printed(tmp_path: Path) -> None:
+    """Each order in a hint names the deployment, and the control plane accepts it."""
+    bench, pick = AlertBench(tmp_path), random.Random(1).choice
+    bench.deploy(rollout={"shadow": "1min", "steps": [50, 100], "every": "1min"})
+    verdicts = [
+        *[Verdict()] * 4,
+        Verdict("a byte is wrong", "Train it again."),
+        Verdict("it did not finish within 120 s", again=True),
+        Verdict(unfamiliar="amount"),
+    ]
+    phases, orders = set[str](), set[str]()
+    for _ in range(150):
+        alerts = bench.tick(pick([0, MINUTE, 10 * MINUTE]))
+        status = bench.catalog.get("Deployment", "fraud").status
+        phases.add(status.phase)
+        hints = [status.conditions[0].hint, *(alert.hint for alert in alerts.values())]
+        for command in (command for hint in hints for command in commands_in(hint)):
+            assert_runs(command)
+        own = [command for command in commands_in(hints[0]) if command[0] == "rollout"]
+        if own and pick([True, True, False]):
+            _, order, name, *_ = pick(own)
+            orders.add(order)
+            if order == "undo":
+                bench.plane.ask("undo_rollout", {"name": name, "reason": "a test"})
+            else:
+                bench.plane.ask("rollout", {"name": name, "order": order, "reason": "a test"})
+        elif status.phase in ("Shadow", "Canary") and pick([True, False]):
+            bench.plane.ask("rollout", {"name": "fraud", "order": "pause", "reason": "a test"})
+        elif pick([True, False]):
+            number = bench.register(champion=False)
+            bench.judge.refused[number] = pick(verdicts)
+            aliases = [move.to for move in bench.gallery.history(FAMILY)]
+            bench.gallery.move_alias(FAMILY, "champion", number, aliases[-1] if aliases else None)
+    assert phases >= {"Pending", "Validating", "Degraded", "Paused", "Inconclusive", "RolledBack"}
+    assert orders == {"resume", "promote", "abort", "undo"}
+
+
+def test_a_refused_order_names_the_deployment(tmp_path: Path) -> None:
+    bench = AlertBench(tmp_path)
+    bench.register()
+    bench.deploy()
+    bench.tick()
+    bench.world.unloadable[bench.gallery.get(FAMILY, bench.register()).digest] = "no such operator"
+    assert commands_in(bench.tick()["rollout"].hint)[0] == ["rollout", "resume", "fraud"]
+    with pytest.raises(Conflict) as refused:
+        bench.plane.ask("rollout", {"name": "fraud", "order": "pause", "reason": "a test"})
+    assert commands_in(refused.value.hint) == [["rollout", "resume", "fraud"]]
