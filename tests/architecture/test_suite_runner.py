@@ -328,6 +328,26 @@ def test_the_complete_run_resumes_with_failed_and_changed_suites(repository, sim
     assert len(simulated.ran) == 5
 
 
+def test_the_complete_run_fails_if_files_change_after_their_suite(repository, monkeypatch, capsys):
+    """A pull during the run must not leave a green result for code that nothing has tested."""
+
+    def run_suite(checkout, suite, arguments):
+        if suite.name == "right":
+            repository.write("source/left/code.py", "bug")
+        return Result(suite.name, passed=1)
+
+    monkeypatch.setattr(command, "run_suite", run_suite)
+    assert repository.run("all") == 1
+    assert "for the current files: quick wide left" in capsys.readouterr().out
+
+
+def test_ci_warns_that_the_next_run_may_defer_a_failed_suite(repository, simulated, capsys):
+    """CI cannot commit, so the failure is not on record for the next run."""
+    simulated.failing = {"left"}
+    assert repository.run("ci", "--seconds=9999") == 1
+    assert "may defer left, and so pass without a fix" in capsys.readouterr().out
+
+
 def test_a_failure_revokes_an_earlier_pass(repository, simulated):
     """The suite is affected again, although none of its inputs has changed."""
     simulated.failing = {"left"}

@@ -57,7 +57,13 @@ def _dispatch(options: argparse.Namespace, root: Path) -> int:
         chosen = _choose(root, suites, options.suites)
         results = [_run(root, suite, shlex.split(options.pytest)) for suite in chosen]
     _print_summary(results)
-    return 1 if any(result.failed for result in results) else 0
+    if any(result.failed for result in results):
+        return 1
+    if options.command == "all" and (outdated := _not_passed(root, suites)):
+        _print_names("No pass is on record for the current files", outdated)
+        print("They were flaky, or changed during the run. Hint: make test-all RESUME=1")
+        return 1
+    return 0
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -129,6 +135,16 @@ def _run_all(root: Path, suites: Mapping[str, Suite], resume: bool) -> list[Resu
     return results
 
 
+def _not_passed(root: Path, suites: Mapping[str, Suite]) -> list[str]:
+    """The suites that have not passed in this clone with the files as they are now."""
+    checkout, passes = Checkout(root), read_passes(root / _PROGRESS)
+    return [
+        name
+        for name, suite in suites.items()
+        if name not in passes or passes[name].digest != checkout.digest(suite)
+    ]
+
+
 def _run_ci(root: Path, suites: Mapping[str, Suite], seconds: float) -> list[Result]:
     passes = read_passes(root / RECORD)
     queue = candidates(suites.values(), Checkout(root), passes)
@@ -156,6 +172,12 @@ def _run_ci(root: Path, suites: Mapping[str, Suite], seconds: float) -> list[Res
     _print_names("Deferred, although affected", [c.suite.name for c in deferred if c.affected])
     _print_names("Deferred, not affected", [c.suite.name for c in deferred if not c.affected])
     _print_names("Only in make test-all", [s.name for s in suites.values() if s.complete_only])
+    for result in results:
+        if (result.failed or result.flaky) and result.name != QUICK:
+            print(
+                f"The next CI run may defer {result.name}, and so pass without a fix. "
+                f"Hint: make test SUITE={result.name}"
+            )
     return results
 
 
@@ -195,5 +217,7 @@ def _print_summary(results: Sequence[Result]) -> None:
 
 if __name__ == "__main__":
     # Exit by an exception, so that a cancelled run still stops the processes that it started.
-    signal.signal(signal.SIGTERM, lambda number, frame: sys.exit(128 + number))
+    for stop in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(stop) is not signal.SIG_IGN:  # as under nohup
+            signal.signal(stop, lambda number, frame: sys.exit(128 + number))
     sys.exit(main(sys.argv[1:]))
