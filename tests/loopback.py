@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from email import message_from_bytes
 from email.policy import default
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import StreamRequestHandler, ThreadingTCPServer
+from ssl import SSLContext
 from typing import Any
 
 import uvicorn
@@ -61,20 +62,52 @@ def answering(answer: Answer) -> Iterator[str]:
 
 
 @contextmanager
-def mail_server(mails: list[Any]) -> Iterator[int]:
-    """The port of a server that accepts mails, and keeps them parsed."""
+def mail_server(
+    mails: list[Any],
+    commands: list[bytes] | None = None,
+    tls: SSLContext | None = None,
+    starttls: bool = False,
+) -> Iterator[int]:
+    """The port of a server that keeps the mails that it accepts, and all commands.
+
+    With ``tls`` it encrypts from the start, or after ``starttls``. It knows no user named nobody.
+    """
 
     class Handler(StreamRequestHandler):
         def handle(self) -> None:
-            self.wfile.write(b"220 here\r\n")
-            for line in iter(self.rfile.readline, b""):
-                command = line[:4].upper()
-                replies = {b"DATA": b"354 go on\r\n", b"QUIT": b"221 bye\r\n"}
-                self.wfile.write(replies.get(command, b"250 yes\r\n"))
-                if command == b"DATA":
-                    body = b"".join(iter(self.rfile.readline, b".\r\n"))
-                    mails.append(message_from_bytes(body, policy=default))
-                    self.wfile.write(b"250 kept\r\n")
+            with suppress(OSError):  # the client did not trust the certificate
+                if tls and not starttls:
+                    self.encrypt()
+                self.wfile.write(b"220 here\r\n")
+                while line := self.rfile.readline():
+                    if commands is not None:
+                        commands.append(line.strip())
+                    self.reply(line)
+            self.request.close()
+
+        def encrypt(self) -> None:
+            self.rfile.close()
+            self.request = tls.wrap_socket(self.request, server_side=True)
+            self.setup()
+
+        def reply(self, line: bytes) -> None:
+            command = line[:4].upper()
+            offer = b"250-STARTTLS\r\n" if starttls else b""
+            replies = {
+                b"AUTH": b"235 welcome\r\n",
+                b"DATA": b"354 go on\r\n",
+                b"EHLO": b"250-here\r\n" + offer + b"250 AUTH PLAIN\r\n",
+                b"QUIT": b"221 bye\r\n",
+                b"STAR": b"220 go on\r\n",
+            }
+            default_reply = b"550 no such user\r\n" if b"<nobody@" in line else b"250 yes\r\n"
+            self.wfile.write(replies.get(command, default_reply))
+            if command == b"STAR":
+                self.encrypt()
+            elif command == b"DATA":
+                body = b"".join(iter(self.rfile.readline, b".\r\n"))
+                mails.append(message_from_bytes(body, policy=default))
+                self.wfile.write(b"250 kept\r\n")
 
     with ThreadingTCPServer(("127.0.0.1", 0), Handler) as server:
         thread = threading.Thread(target=server.serve_forever, args=(0.01,))

@@ -12,11 +12,9 @@ from typing import get_args
 from tondo.app.control.alerts import Alert
 from tondo.app.control.small_database import transaction
 from tondo.app.control.version_facts import AlertKind
-from tondo.features.durations import DAY, HOUR, SECOND
+from tondo.features.durations import DAY
 
 _KEPT = 30 * DAY
-_SOON, _LATEST = 10 * SECOND, HOUR
-"""When a failed delivery is tried again: at first, and after many failures."""
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS alerts (
     id INTEGER PRIMARY KEY AUTOINCREMENT, resource TEXT, kind TEXT, version INTEGER, text TEXT,
@@ -35,8 +33,9 @@ _WORD = re.compile(r"[^\W\d_]+")
 class Noted:
     """An alert on record. Times are in UTC µs.
 
-    ``ended`` is None while it goes on. ``due`` is when to deliver it, None if there is nothing left
-    to do. ``problem`` is why the last of the ``tries`` failed.
+    ``ended`` is None while it goes on. ``due`` is when to queue it for the receivers, None if there
+    is nothing new. ``tries`` counts how often it was queued. Only earlier releases stored a
+    ``problem``, for a failed delivery.
     """
 
     id: int
@@ -53,7 +52,7 @@ class Noted:
 
     @property
     def is_delivered(self) -> bool:
-        """Whether the receiver has accepted it."""
+        """Whether it has been handed to the outbox."""
         return self.tries > 0 and not self.problem
 
     @property
@@ -143,15 +142,12 @@ class AlertBook:
             due = _alerts(db, "WHERE due <= ? ORDER BY id", now)
             return [alert for alert in due if alert.resource not in silenced]
 
-    def tried(self, alert: Noted, problem: str, now: int) -> None:
-        """Records a delivery. One with a ``problem`` is repeated, later each time."""
-        later = now + min(_SOON * 2 ** min(alert.tries, 20), _LATEST)
-        result = (later if problem else None, problem, alert.id)
+    def queued(self, alerts: Iterable[Noted]) -> None:
+        """Records that these alerts are in the outbox, which delivers them."""
         with transaction(self.path, _SCHEMA) as db:
-            db.execute(
-                "UPDATE alerts SET due = ?, tries = tries + 1, problem = ? WHERE id = ?", result
-            )
-            if not problem:
+            for alert in alerts:
+                query = "UPDATE alerts SET due = NULL, tries = tries + 1, problem = '' WHERE id = ?"
+                db.execute(query, (alert.id,))
                 query = "UPDATE told SET known = cause, is_over = ? WHERE id = ?"
                 db.execute(query, (alert.ended is not None, alert.id))
 
@@ -160,6 +156,11 @@ class AlertBook:
         with transaction(self.path, _SCHEMA) as db:
             row = (resource, silence.until, silence.reason, silence.actor)
             db.execute("INSERT OR REPLACE INTO silences VALUES (?, ?, ?, ?)", row)
+
+    def silences(self, now: int) -> dict[str, Silence]:
+        """The resources that are silenced."""
+        with transaction(self.path, _SCHEMA) as db:
+            return _silenced(db, now)
 
     def read(self, now: int) -> tuple[list[Noted], dict[str, Silence]]:
         """All alerts, latest first, and the resources that are silenced."""

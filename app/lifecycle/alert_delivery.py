@@ -1,18 +1,31 @@
-"""Delivers the recorded alerts to their receivers."""
+"""Delivers the recorded alerts to every receiver, each at its own pace."""
 
 from __future__ import annotations
 
 import logging
-import threading
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from threading import Thread
 from typing import Any
 
-from tondo.app.control.alert_book import AlertBook, Noted
+from tondo.app.control.alert_book import AlertBook, Noted, Silence
+from tondo.app.control.outbox import Message, Outbox
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.lifecycle.alert_receivers import problem_of, receivers_of
+from tondo.app.lifecycle.alert_channels import Rejected
+from tondo.app.lifecycle.alert_receivers import (
+    UNREADABLE,
+    Receiver,
+    describe_failure,
+    problem_of,
+    read_receivers,
+    receivers_of,
+)
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
+from tondo.features.durations import DAY, MINUTE
 
 _log = logging.getLogger("tondo.control")
+_REPEAT_EVERY = MINUTE
 
 
 class Delivery:
@@ -22,58 +35,149 @@ class Delivery:
         self._settings = platform.settings.alerts
         self._clock = platform.clock
         self._book = AlertBook(platform.home.alerts)
-        self._received: dict[tuple[int, str], tuple[str, Any]] = {}
-        self._thread = threading.Thread()
+        self._outbox = Outbox(platform.home.outbox)
+        self._threads: dict[str, Thread] = {}
+        self._keys: set[str] | None = None
+        self._next_repeat: dict[str, int] = {}
+        self._next_cleanup = 0
 
     def start(self) -> None:
-        """Starts sending whatever is due."""
-        if not self._thread.is_alive() and self._book.due(self._clock.now()):
-            self._thread = threading.Thread(target=self.deliver, name="tondo:alerts", daemon=True)
-            self._thread.start()
+        """Queues what has changed, and starts sending to each receiver that is not busy."""
+        now, receivers = self._clock.now(), read_receivers(self._settings)
+        self._update_receivers({receiver.key for receiver in receivers}, now)
+        if changed := self._book.due(now):
+            self._outbox.add(map(alert_data, changed), now)
+            self._book.queued(changed)
+        waiting = {message.receiver for message in self._outbox.due(now)}
+        for receiver in receivers:
+            thread = self._threads.get(receiver.key)
+            has_work = receiver.key in waiting or self._needs_repeat(receiver)
+            if has_work and (thread is None or not thread.is_alive()):
+                thread = Thread(target=self._serve, args=[receiver], name="tondo:alerts")
+                thread.daemon = True
+                self._threads[receiver.key] = thread
+                thread.start()
+        if now >= self._next_cleanup:
+            self._next_cleanup = now + DAY
+            self._outbox.keep_only({_public_id(alert) for alert in self._book.read(now)[0]})
 
     def wait(self) -> None:
         """Waits for the deliveries that have been started."""
-        if self._thread.is_alive():
-            self._thread.join()
+        for thread in self._threads.values():
+            thread.join()
 
-    def deliver(self) -> None:
-        """Sends all alerts that are due. Those that not all receivers accept stay due."""
-        receivers = receivers_of(self._settings)
-        for alert in self._book.due(self._clock.now()):
-            data = alert_data(alert)
-            content, problems = (data["text"], data.get("ended")), []
-            for receiver in receivers:
-                key = alert.id, receiver.name
-                if self._received.get(key) == content:
-                    continue
-                if problem := problem_of(receiver, data):
-                    problems.append(problem)
-                else:
-                    self._received[key] = content
-            if problem := "; ".join(problems):
-                _log.warning("the alert of %s was not accepted by %s", alert.resource, problem)
-            self._book.tried(alert, problem, self._clock.now())
+    def _update_receivers(self, keys: set[str], now: int) -> None:
+        """Tells new receivers about the alerts that are open already."""
+        if keys != self._keys:
+            # While the file cannot be read, its receivers' messages must pile up, not vanish.
+            self._outbox.set_receivers(keys, keep_others=UNREADABLE in keys)
+            alerts, _ = self._book.read(now)
+            announced = [alert for alert in alerts if alert.ended is None and alert.is_delivered]
+            self._outbox.add(map(alert_data, reversed(announced)), now, only_new=True)
+            self._keys = keys
+
+    def _serve(self, receiver: Receiver) -> None:
+        """Sends a receiver all that is due, in order."""
+        attempted: set[int] = set()
+        while messages := [each for each in self._due(receiver) if each.id not in attempted]:
+            for message in messages:
+                attempted.add(message.id)
+                self._send(receiver, message)
+        if self._needs_repeat(receiver):
+            self._repeat(receiver)
+
+    def _due(self, receiver: Receiver) -> list[Message]:
+        now = self._clock.now()
+        silenced = self._book.silences(now)
+        return [
+            message
+            for message in self._outbox.due(now)
+            if message.receiver == receiver.key and message.data["resource"] not in silenced
+        ]
+
+    def _send(self, receiver: Receiver, message: Message) -> None:
+        problem, retry = "", False
+        try:
+            receiver.send(message.data)
+        except Exception as error:
+            problem, retry = describe_failure(receiver, error), not isinstance(error, Rejected)
+            _log.warning("an alert for %s was not delivered: %s", message.data["resource"], problem)
+        self._outbox.record(message, problem, self._clock.now(), retry=retry)
+
+    def _needs_repeat(self, receiver: Receiver) -> bool:
+        due = self._next_repeat.get(receiver.key, 0)
+        return receiver.repeat is not None and self._clock.now() >= due
+
+    def _repeat(self, receiver: Receiver) -> None:
+        """Sends the open alerts again, since Alertmanager loses them when it restarts."""
+        assert receiver.repeat is not None
+        now = self._clock.now()
+        self._next_repeat[receiver.key] = now + _REPEAT_EVERY
+        alerts, silenced = self._book.read(now)
+        current = [
+            alert_data(alert)
+            for alert in alerts
+            if alert.ended is None and alert.is_delivered and alert.resource not in silenced
+        ]
+        try:
+            if current:
+                receiver.repeat(current)
+        except Exception as error:
+            _log.warning("open alerts were not repeated: %s", describe_failure(receiver, error))
 
 
 def alert_data(alert: Noted) -> dict[str, Any]:
-    """An alert as the webhook receives it.
+    """An alert as a webhook receives it.
 
-    The ``id`` is the same if it comes again: with another text, or with the time when it ``ended``.
+    The ``id`` stays the same when it comes again with another text, or with the time it ``ended``.
+    A ``notice`` reports a single event, so it is sent once and has ended from the start.
     """
-    ended = {} if alert.ended is None else {"ended": written(alert.ended)}
-    return {
-        "id": f"{alert.id}-{alert.since}",
+    data: dict[str, Any] = {
+        "id": _public_id(alert),
         "resource": alert.resource,
         "kind": alert.kind,
         "text": f"{alert.resource}: {alert.text}",
         "hint": alert.hint,
         "since": written(alert.since),
-        **ended,
+    }
+    if alert.ended is not None:
+        data["ended"] = written(alert.ended)
+    if alert.ended == alert.since:
+        data["notice"] = True
+    return data
+
+
+def _public_id(alert: Noted) -> str:
+    return f"{alert.id}-{alert.since}"
+
+
+def delivery_states(
+    platform: Platform, alerts: Iterable[Noted], silenced: Mapping[str, Silence]
+) -> dict[int, str]:
+    """How far each alert has been delivered, in words, by the alert's id."""
+    undelivered = defaultdict[str, list[Message]](list)
+    for message in Outbox(platform.home.outbox).undelivered():
+        undelivered[message.data["id"]].append(message)
+    return {
+        alert.id: _state(alert, undelivered[_public_id(alert)], silenced.get(alert.resource))
+        for alert in alerts
     }
 
 
+def _state(alert: Noted, undelivered: Sequence[Message], silence: Silence | None) -> str:
+    problems = "; ".join(dict.fromkeys(each.problem for each in undelivered if each.problem))
+    if alert.due is None and all(message.due is None for message in undelivered):
+        if problems:
+            return f"rejected: {problems}"
+        return "delivered" if alert.is_delivered else "not delivered"
+    if silence is not None:
+        why = f": {silence.reason}" if silence.reason else ""
+        return f"silenced by {silence.actor} until {written(silence.until)}{why}"
+    return f"to be repeated: {problems}" if problems else "waiting"
+
+
 def send_test(platform: Platform) -> None:
-    """Sends an alert to all receivers. Raises Unavailable if one does not accept it."""
+    """Sends an alert and its end to all receivers. Raises Unavailable if one does not accept it."""
     receivers = receivers_of(platform.settings.alerts)
     if not receivers:
         what = "Set alerts.webhook_url or alerts.receivers_file, then restart the platform."
@@ -88,6 +192,6 @@ def send_test(platform: Platform) -> None:
         "since": written(now),
     }
     ended = {**test, "ended": written(now)}
-    sent = (problem_of(each, data) for each in receivers for data in (test, ended))
-    if problems := [problem for problem in sent if problem]:
+    results = (problem_of(each, test) or problem_of(each, ended) for each in receivers)
+    if problems := [problem for problem in results if problem]:
         raise Unavailable(f"not accepted by {'; '.join(problems)}", "Check the settings of alerts.")

@@ -18,7 +18,8 @@ from tondo.app.control.alerts import Alert
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import Status, make
 from tondo.app.errors import SettingsError
-from tondo.app.lifecycle.alert_receivers import SIGNATURE, problem_of, receivers_of
+from tondo.app.lifecycle.alert_channels import SIGNATURE
+from tondo.app.lifecycle.alert_receivers import problem_of, receivers_of
 from tondo.app.lifecycle.alerting import Alerting, list_alerts
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
@@ -112,20 +113,20 @@ def test_people_are_told_once(tmp_path: Path) -> None:
         book.note(found, minute * MINUTE, deliver=True)
         for alert in book.due(minute * MINUTE):
             told.append((minute, alert.kind, alert.ended is None))
-            book.tried(alert, "", minute * MINUTE)
+            book.queued([alert])
     both = [(0, True), (2, False), (3, True)]
     steps = [(minute, kind, begins) for minute, begins in both for kind in ("drift", "budget")]
     assert sorted(told) == sorted([*steps, (4, "drift", False)])
     book.note([], 4 * MINUTE + HOUR, deliver=True)
     (ended,) = book.due(4 * MINUTE + HOUR)
     assert (ended.kind, ended.ended) == ("budget", 4 * MINUTE), "it does not flicker any more"
-    book.tried(ended, "", 4 * MINUTE + HOUR)
+    book.queued([ended])
     rollouts = [replace(ROLLOUT, version=version) for version in (2, 3)]
     for rollout in rollouts:
         book.note([rollout], HOUR, deliver=True)
     assert [alert.version for alert in book.due(HOUR)] == [2, 3]
     for alert in book.due(HOUR):
-        book.tried(alert, "", HOUR)
+        book.queued([alert])
     book.note([BURN], 2 * HOUR, deliver=True)
     assert [a.kind for a in book.due(2 * HOUR) if a.ended is None] == ["budget"]
 
@@ -138,7 +139,7 @@ def test_another_cause_is_told_and_another_number_is_not(tmp_path: Path) -> None
         book.note([replace(DRIFT, text=text)], minute * MINUTE, deliver=True)
         told += [(alert.id, alert.text) for alert in book.due(minute * MINUTE)]
         for alert in book.due(minute * MINUTE):
-            book.tried(alert, "", minute * MINUTE)
+            book.queued([alert])
         assert book.read(HOUR)[0][0].text == text
     assert told == [(1, texts[0]), (1, texts[2])]
 

@@ -14,7 +14,7 @@ from tondo.app.control.catalog import Put
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.outages import Stopped
 from tondo.app.control.resources import Status, make
-from tondo.app.lifecycle import alert_delivery, alerting
+from tondo.app.lifecycle import alert_channels, alerting
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.features.durations import DAY, MINUTE
@@ -88,11 +88,10 @@ class Day(ControlBench):
             self.alerting()
             self.alerting.delivery.wait()
 
-    def hear(self, _: Any, alert: dict[str, Any]) -> str:
+    def hear(self, _: Any, alert: dict[str, Any], secret_file: str) -> None:
         """Takes an alert as a receiver does."""
         minute = (self.clock.moment - self.start) // MINUTE
         self.heard.append((minute, alert["kind"], "ended" in alert))
-        return ""
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.release) for n in (1, 2))])
@@ -102,7 +101,7 @@ def test_each_fault_of_a_day_is_told_and_resolved(
 ) -> None:
     """Nothing else is, although some requests always fail and some are late."""
     day = Day(tmp_path, seed)
-    monkeypatch.setattr(alert_delivery, "problem_of", day.hear)
+    monkeypatch.setattr(alert_channels, "to_webhook", day.hear)
     day.pass_by()
     for kind, (first, length) in FAULTS.items():
         begun, *others, ended = [(at, over) for at, each, over in day.heard if each == kind]

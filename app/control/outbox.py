@@ -1,0 +1,121 @@
+"""The messages about alerts that each receiver has had, and those that it still has to get."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from tondo.app.control.small_database import transaction
+from tondo.features.durations import MINUTE, SECOND
+
+AlertData = Mapping[str, Any]
+"""An alert as a webhook receives it."""
+_FIRST_RETRY, _LONGEST_WAIT = 10 * SECOND, 5 * MINUTE
+_SCHEMA = """
+CREATE TABLE IF NOT EXISTS receivers (key TEXT PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS messages (
+    id INTEGER PRIMARY KEY AUTOINCREMENT, receiver TEXT, alert TEXT, resource TEXT, data BLOB,
+    due INTEGER, tries INTEGER DEFAULT 0, problem TEXT DEFAULT '');
+CREATE INDEX IF NOT EXISTS by_alert ON messages (alert, receiver);
+CREATE INDEX IF NOT EXISTS unsent ON messages (receiver, resource) WHERE due IS NOT NULL;
+"""
+_COLUMNS = "id, receiver, data, due, tries, problem"
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """One state of an alert, for the receiver with this key.
+
+    ``due`` is the time of the next attempt in UTC µs, or None if there will be none. ``problem`` is
+    why the last attempt failed.
+    """
+
+    id: int
+    receiver: str
+    data: AlertData
+    due: int | None
+    tries: int
+    problem: str
+
+
+@dataclass(frozen=True, slots=True)
+class Outbox:
+    """A queue for each receiver, so that one that is down delays no other."""
+
+    path: Path
+
+    def set_receivers(self, keys: Collection[str], *, keep_others: bool = False) -> None:
+        """Sets who gets messages from now on, and drops the messages of all others."""
+        with transaction(self.path, _SCHEMA) as db:
+            if not keep_others:
+                db.execute("DELETE FROM receivers")
+            db.executemany("INSERT OR IGNORE INTO receivers VALUES (?)", ([key] for key in keys))
+            db.execute("DELETE FROM messages WHERE receiver NOT IN (SELECT key FROM receivers)")
+
+    def add(self, alerts: Iterable[AlertData], now: int, *, only_new: bool = False) -> None:
+        """Queues the state of alerts for each receiver whose last message says something else.
+
+        With ``only_new``, just for receivers that have never heard of the alert.
+        """
+        with transaction(self.path, _SCHEMA) as db:
+            receivers = [key for (key,) in db.execute("SELECT key FROM receivers")]
+            for alert in alerts:
+                for receiver in receivers:
+                    condition = "alert = ? AND receiver = ? ORDER BY id DESC LIMIT 1"
+                    last = _select(db, condition, alert["id"], receiver)
+                    if last and (only_new or last[0].data == alert):
+                        continue
+                    if not last and "ended" in alert and not alert.get("notice"):
+                        # On-call tools ignore the end of an alert that they do not know.
+                        opening = {key: value for key, value in alert.items() if key != "ended"}
+                        _insert(db, receiver, opening, now)
+                    _insert(db, receiver, alert, now)
+
+    def due(self, now: int) -> list[Message]:
+        """The messages to send now, oldest first. Those about one resource stay in order."""
+        condition = """due <= ? AND NOT EXISTS (
+            SELECT 1 FROM messages AS earlier WHERE earlier.due IS NOT NULL
+            AND (earlier.receiver, earlier.resource) = (messages.receiver, messages.resource)
+            AND earlier.id < messages.id) ORDER BY id"""
+        with transaction(self.path, _SCHEMA) as db:
+            return _select(db, condition, now)
+
+    def record(self, message: Message, problem: str, now: int, *, retry: bool) -> None:
+        """Records an attempt. Each retry waits twice as long as the one before."""
+        wait = min(_FIRST_RETRY * 2 ** min(message.tries, 20), _LONGEST_WAIT)
+        with transaction(self.path, _SCHEMA) as db:
+            db.execute(
+                "UPDATE messages SET due = ?, tries = tries + 1, problem = ? WHERE id = ?",
+                (now + wait if retry else None, problem, message.id),
+            )
+
+    def undelivered(self) -> list[Message]:
+        """The messages that are waiting, or were rejected for good."""
+        if not self.path.exists():
+            return []
+        with transaction(self.path, _SCHEMA) as db:
+            return _select(db, "due IS NOT NULL OR problem != '' ORDER BY id")
+
+    def keep_only(self, alert_ids: Collection[str]) -> None:
+        """Drops the messages about all other alerts."""
+        with transaction(self.path, _SCHEMA) as db:
+            stored = {id for (id,) in db.execute("SELECT DISTINCT alert FROM messages")}
+            expired = ([id] for id in stored.difference(alert_ids))
+            db.executemany("DELETE FROM messages WHERE alert = ?", expired)
+
+
+def _select(db: sqlite3.Connection, condition: str, *values: int | str) -> list[Message]:
+    rows = db.execute(f"SELECT {_COLUMNS} FROM messages WHERE {condition}", values)
+    return [Message(id, key, orjson.loads(data), *rest) for id, key, data, *rest in rows]
+
+
+def _insert(db: sqlite3.Connection, receiver: str, alert: AlertData, now: int) -> None:
+    db.execute(
+        "INSERT INTO messages (receiver, alert, resource, data, due) VALUES (?, ?, ?, ?, ?)",
+        (receiver, alert["id"], alert["resource"], orjson.dumps(alert), now),
+    )

@@ -1,0 +1,164 @@
+"""Sends an alert in the format of a webhook, Slack, PagerDuty, Alertmanager or a mail server."""
+
+from __future__ import annotations
+
+import hmac
+import ssl
+from collections import defaultdict
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from email.message import EmailMessage
+from email.utils import format_datetime, make_msgid
+from hashlib import sha256
+from html import escape
+from pathlib import Path
+from smtplib import SMTP, SMTP_SSL
+from typing import Any
+from urllib.parse import SplitResult, unquote
+
+import orjson
+
+from tondo.app.access.private_urls import is_on_loopback
+from tondo.app.control.outbox import AlertData
+
+SIGNATURE = "X-Tondo-Signature"
+_TIMEOUT_S = 10.0
+_BAD_CONTENT = (400, 413, 422)
+"""Statuses that blame the message. Retrying it would hold up the later ones for ever."""
+_OPEN_FOR = timedelta(days=3650)
+"""Alertmanager resolves an alert at its end time, which must not happen because Tondo is down."""
+_NOTICE_FOR = timedelta(hours=1)
+"""Alertmanager notifies nobody of an alert that has already ended."""
+
+
+class DeliveryError(Exception):
+    """A receiver did not accept an alert."""
+
+
+class Rejected(DeliveryError):
+    """A receiver will never accept this alert in full, so it is not sent again."""
+
+
+def parameters(url: SplitResult) -> Mapping[str, list[str]]:
+    """The query of an address. A plus sign stays one, as in ``oncall+ml@example.com``."""
+    values = defaultdict[str, list[str]](list)
+    for name, _, value in (part.partition("=") for part in url.query.split("&")):
+        if value:
+            values[name].append(unquote(value))
+    return dict(values)
+
+
+def to_webhook(url: SplitResult, alert: AlertData, secret_file: str = "") -> None:
+    """Posts the alert as it is, signed if there is a secret."""
+    headers = {}
+    if secret_file:
+        secret = Path(secret_file).read_bytes().strip()
+        headers[SIGNATURE] = f"sha256={hmac.new(secret, orjson.dumps(alert), sha256).hexdigest()}"
+    _post(url, alert, headers)
+
+
+def to_slack(url: SplitResult, alert: AlertData) -> None:
+    """Posts to an incoming webhook."""
+    sign = ":white_check_mark: ended" if _is_resolved(alert) else ":rotating_light:"
+    hint = f"\n{alert['hint']}" if alert["hint"] else ""
+    _post(url, {"text": escape(f"{sign} {alert['text']}{hint}", quote=False)})
+
+
+def to_pagerduty(url: SplitResult, alert: AlertData) -> None:
+    """Posts to the Events API, for the service in ``?routing_key=…``."""
+    event = {
+        "routing_key": parameters(url)["routing_key"][0],
+        "event_action": "resolve" if _is_resolved(alert) else "trigger",
+        "dedup_key": f"tondo-{alert['id']}",
+        "payload": {
+            "summary": alert["text"][:1_024],
+            "source": alert["resource"],
+            "severity": "critical",
+            "class": alert["kind"],
+            "custom_details": {"hint": alert["hint"], "since": alert["since"]},
+        },
+    }
+    _post(url._replace(query=""), event)
+
+
+def to_alertmanager(url: SplitResult, *alerts: AlertData) -> None:
+    """Posts alerts in one request."""
+    api = url._replace(path=f"{url.path.rstrip('/').removesuffix('/api/v2/alerts')}/api/v2/alerts")
+    _post(api, [_for_alertmanager(alert) for alert in alerts])
+
+
+def _for_alertmanager(alert: AlertData) -> dict[str, Any]:
+    if _is_resolved(alert):
+        end = alert["ended"]
+    elif alert.get("notice"):
+        end = (datetime.now(UTC) + _NOTICE_FOR).isoformat()
+    else:
+        end = (datetime.fromisoformat(alert["since"]) + _OPEN_FOR).isoformat()
+    name = f"tondo_{alert['kind']}"
+    return {
+        "labels": {"alertname": name, "resource": alert["resource"], "id": alert["id"]},
+        "annotations": {"summary": alert["text"], "description": alert["hint"]},
+        "startsAt": alert["since"],
+        "endsAt": end,
+    }
+
+
+def to_mailbox(url: SplitResult, alert: AlertData) -> None:
+    """Mails the people in ``?from=…&to=…``. A password is sent only over verified TLS."""
+    host, port, context = url.hostname or "", url.port or 0, ssl.create_default_context()
+    if url.scheme == "smtps":
+        server: SMTP = SMTP_SSL(host, port, timeout=_TIMEOUT_S, context=context)
+    else:
+        server = SMTP(host, port, timeout=_TIMEOUT_S)
+    with server:
+        server.ehlo_or_helo_if_needed()
+        if url.scheme == "smtp" and server.has_extn("starttls"):
+            server.starttls(context=context)
+        elif url.scheme == "smtp" and url.username:
+            raise DeliveryError(
+                "the server does not offer STARTTLS, so the password was not sent; "
+                "use mail+smtps://, or remove the user and password"
+            )
+        if url.username:
+            server.login(unquote(url.username), unquote(url.password or ""))
+        refused = server.send_message(_mail(parameters(url), alert))
+    if refused:
+        # The other recipients have the mail, and would get it again with every retry.
+        is_final = all(code >= 500 for code, _ in refused.values())
+        raise (Rejected if is_final else DeliveryError)(f"the server refused {', '.join(refused)}")
+
+
+def _mail(people: Mapping[str, list[str]], alert: AlertData) -> EmailMessage:
+    subject = f"{'Ended: ' if _is_resolved(alert) else ''}{alert['text']}"
+    mail = EmailMessage()
+    mail["From"], mail["To"] = people["from"][0], ", ".join(people["to"])
+    mail["Subject"] = " ".join(subject.split())[:200]
+    mail["Date"] = format_datetime(datetime.now(UTC))
+    mail["Message-ID"] = make_msgid(domain="tondo")
+    mail["References"] = f"<{alert['id']}@tondo>"
+    body = f"{alert['text']}\n\n{alert['hint']}\n\nSince {alert['since']}\n"
+    mail.set_content(body, cte=None if body.isascii() else "quoted-printable")
+    return mail
+
+
+def _is_resolved(alert: AlertData) -> bool:
+    """A notice has ended too, but it is news to its readers."""
+    return bool(alert.get("ended")) and not alert.get("notice")
+
+
+def _post(url: SplitResult, body: Any, headers: Mapping[str, str] | None = None) -> None:
+    """Posts JSON with the credentials in the address, through the proxy if one is set."""
+    import httpx
+
+    with httpx.stream(
+        "POST",
+        url.geturl(),
+        content=orjson.dumps(body),
+        headers={"Content-Type": "application/json", **(headers or {})},
+        timeout=_TIMEOUT_S,
+        trust_env=not is_on_loopback(url.geturl()),  # a proxy cannot reach this machine's loopback
+        verify=ssl.create_default_context(),  # the system's authorities, as for mail
+    ) as response:
+        if not response.is_success:
+            error = Rejected if response.status_code in _BAD_CONTENT else DeliveryError
+            raise error(f"it answered with status {response.status_code}")
