@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -126,12 +127,13 @@ def deploy(
     *,
     replicas: int = 1,
     placed: Mapping[str, Any] | None = None,
+    timeout_s: float = math.inf,
 ) -> None:
     """Deploys or updates the gateway, and waits until only new replicas get requests.
 
     Old replicas end when their last answer is complete. ``build`` creates a gateway in the
     replica's process, given the replica's name, and must be importable there. ``placed`` are Ray's
-    options for the replicas. Raises RuntimeError if none starts.
+    options for the replicas. Raises RuntimeError if they do not start within ``timeout_s``.
     """
     deployment = serve.deployment(
         name=DEPLOYMENT,
@@ -148,16 +150,16 @@ def deploy(
     old = _running(application())
     target = serve.RunTarget(deployment.bind(build), APP, "/llm")
     serve.run_many([target], wait_for_applications_running=False)
-    _await_takeover(old, replicas)
+    _await_takeover(old, replicas, timeout_s)
     await_proxies()
 
 
-def _await_takeover(old: set[str], replicas: int) -> None:
+def _await_takeover(old: set[str], replicas: int, timeout_s: float) -> None:
     """Waits until the old replicas have ended, or at least refuse requests.
 
     Serve itself would wait for their last streams. Raises RuntimeError if no replica starts.
     """
-    since = 0.0
+    since, deadline = 0.0, time.monotonic() + timeout_s
     while True:
         details = application()
         if details["status"] == "DEPLOY_FAILED":
@@ -167,6 +169,8 @@ def _await_takeover(old: set[str], replicas: int) -> None:
             since = since or time.monotonic()
             if details["status"] == "RUNNING" or time.monotonic() > since + _REFUSES_AFTER_S:
                 return
+        elif time.monotonic() > deadline:
+            raise RuntimeError(f"{len(running)} of {replicas} replicas run after {timeout_s:g} s")
         time.sleep(_POLL_S)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
+from tondo.app.api.services import replace_running_services, resume_services
 from tondo.app.backup.rewriting import erase_in_backups
 from tondo.app.erasure import job
 from tondo.app.erasure.proof import write_proof
@@ -17,12 +18,13 @@ from tondo.features.subject import Subject
 
 def up(platform: Platform, address: str | None, report: lifecycle.Report) -> str:
     """Starts what is not running yet; see ``lifecycle.up``."""
-    return lifecycle.up(platform, address, report, _serve_api)
+    return _with_services(platform, lifecycle.up(platform, address, report, _serve_api), "tondo up")
 
 
 def restart(platform: Platform, report: lifecycle.Report) -> str:
     """Replaces the processes of a running platform; see ``lifecycle.restart``."""
-    return lifecycle.restart(platform, report, _serve_all)
+    summary = lifecycle.restart(platform, report, _serve_all)
+    return _with_services(platform, summary, "tondo restart")
 
 
 def erase(
@@ -50,15 +52,17 @@ def erase(
 
 
 def _serve_all(platform: Platform, cluster: Cluster) -> None:
-    from tondo.app.api.tracking import on_ray as tracking
-    from tondo.app.gateway.assembly import deploy_gateway
-    from tondo.genai_gateway.on_ray import application
-
     _serve_api(platform, cluster)
-    if application()["status"] != "NOT_STARTED":
-        deploy_gateway(platform, cluster)
-    if tracking.is_deployed():
-        tracking.deploy(cluster.home)
+    replace_running_services(platform, cluster)
+
+
+def _with_services(platform: Platform, summary: str, command: str) -> str:
+    """Resumes the optional services, and adds what happened to the summary of a command."""
+    with lifecycle.locked(platform, command):
+        lines = resume_services(platform)
+    if lines:
+        summary = summary.replace(lifecycle.NOTHING_TO_DO, "already up", 1)
+    return "\n".join([summary, *lines])
 
 
 def _serve_api(platform: Platform, cluster: Cluster) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 from contextlib import suppress
 from dataclasses import replace
@@ -129,15 +130,8 @@ def describe(config: GatewayConfig) -> list[dict[str, Any]]:
     ]
 
 
-def start_gateway(platform: Platform) -> str:
-    """Deploys the gateway and its ledger; returns a message with its URL. Raises Unavailable."""
-    cluster = connected(platform.cluster())
-    deploy_gateway(platform, cluster)
-    return f"the gateway is ready at {cluster.http}/llm/v1"
-
-
-def deploy_gateway(platform: Platform, cluster: Cluster) -> None:
-    """Deploys the gateway on the cluster that this process is connected to."""
+def deploy_gateway(platform: Platform, cluster: Cluster, timeout_s: float = math.inf) -> None:
+    """Deploys the gateway and its ledger on the connected cluster. Raises Unavailable."""
     from tondo.genai_gateway.on_ray import deploy
 
     put_aside(platform.home.gateway, platform.home.provider_secrets, os.environ)
@@ -147,7 +141,7 @@ def deploy_gateway(platform: Platform, cluster: Cluster) -> None:
     if placed:
         placed["num_cpus"] = 0  # the machine of Ray's head often offers none
     try:
-        deploy(build, replicas=replicas, placed=placed)
+        deploy(build, replicas=replicas, placed=placed, timeout_s=timeout_s)
     except RuntimeError as error:
         raise not_started(str(error)) from error
 

@@ -51,6 +51,7 @@ from tondo.training.gallery.lock import WriterLock
 Report = Callable[[str, int, int], None]
 Start = Callable[[Platform, Cluster], None]
 Work = Callable[[Callable[[], None]], None]
+NOTHING_TO_DO = "nothing to do"
 _log = logging.getLogger("tondo.up")
 _STEPS = 4
 _PREPARED_SECONDS = 60.0
@@ -73,7 +74,7 @@ def up(platform: Platform, address: str | None, report: Report, also: Start | No
         ensure_operator_key(platform.keys(), platform.home.operator_key)
         cluster = running_cluster(platform.home.cluster)
         if cluster is not None and _is_complete(platform, cluster):
-            return f"nothing to do: {_where(cluster)}"
+            return f"{NOTHING_TO_DO}: {_where(cluster)}"
         if missing := next(missing_clients(platform.settings), None):
             raise missing
         for what, hint in deprecations(platform.settings):

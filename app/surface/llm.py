@@ -41,8 +41,10 @@ def init() -> None:
 @app.command()
 def start() -> None:
     """Deploy the gateway, or apply a changed configuration. The platform must be running."""
-    from tondo.app.gateway.assembly import load_config, start_gateway, write_default_config
+    from tondo.app.api.services import start_service
+    from tondo.app.gateway.assembly import load_config, write_default_config
     from tondo.app.gateway.trials import PolicyTrial
+    from tondo.app.platform.services import GATEWAY
 
     home = _home()
     if write_default_config(home):
@@ -50,15 +52,17 @@ def start() -> None:
     # Ray would start replicas for minutes, and then not say which model is missing.
     for policy in load_config(home.config).policies.values():
         PolicyTrial(policy)
-    say(start_gateway(platform()))
+    cluster = start_service(platform(), GATEWAY)
+    say(f"the gateway is ready at {cluster.http}/llm/v1")
 
 
 @app.command()
 def stop() -> None:
     """Stop the gateway. Its ledger, keys, prompts and audit log remain."""
-    from tondo.app.gateway.assembly import stop_gateway
+    from tondo.app.api.services import stop_service
+    from tondo.app.platform.services import GATEWAY
 
-    stop_gateway(platform())
+    stop_service(platform(), GATEWAY)
     say("the gateway is stopped")
 
 

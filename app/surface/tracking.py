@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import typer
 
-from tondo.app.errors import Unavailable
-from tondo.app.platform.cluster import connected
 from tondo.app.surface.output import note, say
 from tondo.app.surface.session import platform
 
@@ -14,15 +12,13 @@ app = typer.Typer(help="MLflow's server, for scripts that use its client.", no_a
 
 @app.command()
 def start() -> None:
-    """Start the server. The platform must be running."""
-    cluster = connected(platform().cluster())  # first: Ray reads its settings when it is imported
-    from tondo.app.api.tracking import on_ray
+    """Start the server, now and with every `tondo up`. The platform must be running."""
+    from tondo.app.api.services import start_service
+    from tondo.app.platform.services import MLFLOW
+
+    cluster = start_service(platform(), MLFLOW)
     from tondo.app.api.tracking.entrance import PREFIX
 
-    try:
-        on_ray.deploy(cluster.home)
-    except RuntimeError as error:
-        raise Unavailable(f"MLflow's server did not start: {error}", "Run: tondo logs") from error
     note("Scripts need this address, and a key of `tondo keys create NAME --role developer`:")
     say(f"export MLFLOW_TRACKING_URI={cluster.http}{PREFIX} MLFLOW_TRACKING_TOKEN=KEY")
 
@@ -30,8 +26,8 @@ def start() -> None:
 @app.command()
 def stop() -> None:
     """Stop the server. Runs and models remain."""
-    connected(platform().cluster())
-    from tondo.app.api.tracking import on_ray
+    from tondo.app.api.services import stop_service
+    from tondo.app.platform.services import MLFLOW
 
-    on_ray.undeploy()
+    stop_service(platform(), MLFLOW)
     say("MLflow's server is stopped")

@@ -15,9 +15,10 @@ from tondo.app.api.tracking.server import open_server
 from tondo.app.backup.standby import at_home
 from tondo.app.platform.home import Home
 from tondo.app.platform.other_nodes import beside
+from tondo.app.platform.services import MLFLOW
 from tondo.features.ray_internals import listen_on_own_address
 
-APP = "tondo-mlflow"
+APP = MLFLOW.application
 
 
 class TrackingReplica:
@@ -51,8 +52,3 @@ def deploy(home: str) -> None:
 def undeploy() -> None:
     """Stops the server; its files remain."""
     serve.delete(APP)
-
-
-def is_deployed() -> bool:
-    """Whether it was started."""
-    return APP in serve.status().applications

@@ -1,0 +1,112 @@
+"""Starts and stops the optional services: the GenAI Gateway and the MLflow server."""
+
+from __future__ import annotations
+
+import math
+
+from tondo.app.errors import DamagedData, TondoError, Unavailable
+from tondo.app.platform.change_record import PLATFORM, on_record
+from tondo.app.platform.cluster import Cluster, connected
+from tondo.app.platform.compose import Platform
+from tondo.app.platform.services import GATEWAY, SERVICES, Service, set_started, started_services
+
+_RESUME_TIMEOUT_S = 300.0
+"""``tondo up`` must return even if the cluster has no room for the gateway."""
+
+
+def start_service(platform: Platform, service: Service) -> Cluster:
+    """Starts or replaces a service, which then runs whenever the platform does.
+
+    Raises Unavailable if the platform is down, or if the service does not start.
+    """
+    cluster = connected(platform.cluster())
+    with on_record(platform, PLATFORM, service.name, "start"):
+        _deploy(platform, cluster, service)
+        set_started(platform.home, service, True)
+    return cluster
+
+
+def stop_service(platform: Platform, service: Service) -> None:
+    """Stops a service until it is started again. Raises Unavailable if there is nothing to stop.
+
+    While the platform is down, this keeps the next ``tondo up`` from starting the service.
+    """
+    cluster = platform.cluster()
+    if cluster is not None or service not in started_services(platform.home):
+        connected(cluster)  # first: Ray reads its settings when it is imported
+    with on_record(platform, PLATFORM, service.name, "stop"):
+        set_started(platform.home, service, False)
+        if cluster is None:
+            return
+        if service is GATEWAY:
+            from tondo.app.gateway.assembly import stop_gateway
+
+            stop_gateway(platform)
+        else:
+            from tondo.app.api.tracking.on_ray import undeploy
+
+            undeploy()
+
+
+def replace_running_services(platform: Platform, cluster: Cluster) -> None:
+    """Replaces the processes of the services that are running. Raises Unavailable."""
+    for service in _running_services():
+        set_started(platform.home, service, True)  # earlier releases kept no record
+        _deploy(platform, cluster, service)
+
+
+def resume_services(platform: Platform) -> list[str]:
+    """Starts the services that should be running but are not, and returns a line about each.
+
+    A failure is reported, not raised, since it must not stop the predictions.
+    """
+    try:
+        services = started_services(platform.home)
+    except DamagedData as error:
+        return [f"warning: {error.what}. {error.hint}"]
+    if not services:
+        return []
+    cluster = connected(platform.cluster())
+    running = _running_services()
+    return [_resume(platform, cluster, each) for each in services if each not in running]
+
+
+def _resume(platform: Platform, cluster: Cluster, service: Service) -> str:
+    try:
+        _deploy(platform, cluster, service, _RESUME_TIMEOUT_S)
+    except TondoError as error:
+        retry = f"Once that is fixed, run: {service.command} start"
+        return f"warning: the {service.title} is down: {error.what}. {retry}"
+    return f"started the {service.title}"
+
+
+def _running_services() -> list[Service]:
+    """The services that have at least one running replica."""
+    from ray import serve
+
+    applications = serve.status().applications
+    return [
+        service
+        for service in SERVICES
+        if service.application in applications
+        and any(
+            deployment.replica_states.get("RUNNING")
+            for deployment in applications[service.application].deployments.values()
+        )
+    ]
+
+
+def _deploy(
+    platform: Platform, cluster: Cluster, service: Service, timeout_s: float = math.inf
+) -> None:
+    if service is GATEWAY:
+        from tondo.app.gateway.assembly import deploy_gateway
+
+        deploy_gateway(platform, cluster, timeout_s)
+        return
+    from tondo.app.api.tracking.on_ray import deploy
+
+    try:
+        deploy(cluster.home)
+    except RuntimeError as error:
+        raise Unavailable(f"the MLflow server did not start: {error}", "Run: tondo logs") from error

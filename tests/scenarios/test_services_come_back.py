@@ -1,0 +1,43 @@
+"""The GenAI Gateway and the MLflow server run whenever the platform does, until stopped."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.installation import installed, wait_until
+
+pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(900)]
+CHAT = {"model": "echo", "messages": [{"role": "user", "content": "hi"}]}
+
+
+def test_services_come_back_after_a_crash_and_a_broken_one_is_reported(tmp_path):
+    """A gateway that cannot start must not take the platform or MLflow with it."""
+    with installed(tmp_path) as platform:
+
+        def statuses():
+            with platform.client() as client:
+                chat = client.post("/llm/v1/chat/completions", json=CHAT)
+                search = "/mlflow/api/2.0/mlflow/experiments/search"
+                experiments = client.post(search, json={"max_results": 1})
+            return chat.status_code, experiments.status_code
+
+        for command in (["up"], ["llm", "start"], ["mlflow", "start"]):
+            platform.tondo(*command)
+        wait_until(lambda: statuses() == (200, 200), 30, "both services answer")
+
+        for process in platform.processes():  # as in a power cut
+            process.kill()
+        config = platform.home / "llm" / "gateway.yaml"
+        valid = config.read_text()
+        config.write_text("models: [")
+        printed = platform.tondo("up")
+        assert "warning: the GenAI Gateway is down" in printed
+        assert "started the MLflow server" in printed
+        wait_until(lambda: statuses() == (404, 200), 30, "MLflow answers")
+        running = {row["process"]: row["running"] for row in platform.data("status")}
+        assert (running["GenAI Gateway"], running["MLflow server"]) == ("down", "up")
+
+        config.write_text(valid)
+        platform.tondo("mlflow", "stop")
+        assert platform.tondo("up").splitlines()[1:] == ["started the GenAI Gateway"]
+        wait_until(lambda: statuses() == (200, 404), 30, "only the gateway answers")
