@@ -55,6 +55,11 @@ def platform(monkeypatch: pytest.MonkeyPatch) -> Platform:
     return open_platform()
 
 
+def cluster_id() -> str:
+    """Differs between test processes: `down` ends every process of the machine with this id."""
+    return f"test-{os.getpid()}"
+
+
 @pytest.fixture
 def child() -> Iterator[subprocess.Popen[bytes]]:
     """A process in a session of its own that lives until it is told to end."""
@@ -62,7 +67,7 @@ def child() -> Iterator[subprocess.Popen[bytes]]:
         [sys.executable, "-c", "import sys; sys.stdin.read()"],
         stdin=subprocess.PIPE,
         start_new_session=True,
-        env={**os.environ, CLUSTER_VARIABLE: "c0ffee"},
+        env={**os.environ, CLUSTER_VARIABLE: cluster_id()},
     )
     try:
         yield process
@@ -76,7 +81,7 @@ def child() -> Iterator[subprocess.Popen[bytes]]:
 def record(platform: Platform, pid: int = 0, started_at: float = 0.0) -> Cluster:
     """A cluster that is on record for the installation."""
     cluster = Cluster(
-        id="c0ffee",
+        id=cluster_id(),
         address="127.0.0.1:1",
         dashboard="http://127.0.0.1:1",
         home=str(platform.home.root),
