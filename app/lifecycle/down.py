@@ -13,7 +13,7 @@ import psutil
 from tondo.app.errors import Unavailable
 from tondo.app.lifecycle.head import haproxy_folder, is_starting
 from tondo.app.lifecycle.processes import end, processes_of
-from tondo.app.platform.change_record import PLATFORM, try_on_record
+from tondo.app.platform.change_record import PLATFORM, on_record, settle
 from tondo.app.platform.cluster import Cluster, connect, read_cluster, running_cluster, same_process
 from tondo.app.platform.compose import Platform
 from tondo.features.ray_internals import disconnect
@@ -32,7 +32,14 @@ def down(platform: Platform, report: Report) -> str:
     cluster = read_cluster(platform.home.cluster)
     if cluster is None:
         return "nothing to do: the platform is not running"
-    try_on_record(platform, PLATFORM, "processes", "stop")
+    try:
+        with on_record(platform, PLATFORM, "processes", "stop", required=False):
+            return _stop(platform, cluster, report)
+    finally:
+        settle(platform, is_final=True)
+
+
+def _stop(platform: Platform, cluster: Cluster, report: Report) -> str:
     report("finishing work in flight", 0, _STEPS)
     if cluster.alive() and not is_starting(platform.home.ray_log, cluster):
         _finish(cluster, platform.settings.serving.places)

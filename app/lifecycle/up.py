@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,7 @@ from tondo.app.lifecycle.head import (
 )
 from tondo.app.lifecycle.ports import check_ports
 from tondo.app.lifecycle.record_marks import mark_records
-from tondo.app.platform.change_record import PLATFORM, put_on_record
+from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.clients import missing_clients
 from tondo.app.platform.cluster import (
     NAMESPACE,
@@ -84,10 +84,10 @@ def up(platform: Platform, address: str | None, report: Report, also: Start | No
             address = address or (cluster.address if cluster else None)
             cluster = _join(platform, address) if address else _start(platform, report)
         try:
-            _note(platform, "start")
-            _bring_up(platform, cluster, report)
-            if also is not None:
-                also(platform, cluster)
+            with _on_record(platform, "start"):
+                _bring_up(platform, cluster, report)
+                if also is not None:
+                    also(platform, cluster)
         except BaseException:
             if cluster.owned:
                 with suppress(Exception):  # Ray cannot be imported again after Ctrl-C during that
@@ -114,14 +114,14 @@ def restart(platform: Platform, report: Report, also: Start, work: Work | None =
             platform, cluster, changes = _with_new_settings(platform, cluster)
         from tondo.app.lifecycle.plane_on_ray import deploy_serving, make_way
 
-        _note(platform, "restart")
-        make_way(ray, platform)
-        try:
-            if work is not None:
-                work(partial(deploy_serving, platform, cluster))
-        finally:
-            _bring_up(platform, cluster, report)
-            also(platform, cluster)
+        with _on_record(platform, "restart", is_sensitive=work is not None):  # an erasure
+            make_way(ray, platform)
+            try:
+                if work is not None:
+                    work(partial(deploy_serving, platform, cluster))
+            finally:
+                _bring_up(platform, cluster, report)
+                also(platform, cluster)
     return f"restarted: predictions at {cluster.http}{changes}"
 
 
@@ -264,8 +264,11 @@ def _bring_up(platform: Platform, cluster: Cluster, report: Report) -> None:
     report("done", _STEPS, _STEPS)
 
 
-def _note(platform: Platform, action: str) -> None:
-    put_on_record(platform, PLATFORM, "settings", action, chosen_settings(platform.settings))
+def _on_record(
+    platform: Platform, action: str, *, is_sensitive: bool = False
+) -> AbstractContextManager[object]:
+    settings = chosen_settings(platform.settings)
+    return on_record(platform, PLATFORM, "settings", action, settings, is_sensitive=is_sensitive)
 
 
 def _convert(platform: Platform) -> None:
