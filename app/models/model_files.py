@@ -8,11 +8,12 @@ from pathlib import Path
 
 from tondo.app.control.names import TABLE
 from tondo.app.errors import NotFound
+from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.cluster import in_ray_job
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.here import project_here
 from tondo.app.projects.loading import find_model, load_model
-from tondo.features.project_folders import DEFINITIONS_FILE
+from tondo.features.project_folders import DEFINITIONS_FILE, import_folders
 from tondo.training.canvas import CanvasModel
 
 
@@ -25,8 +26,9 @@ def model_file(platform: Platform, family: str, project: Path | None = None) -> 
     origin = Path(applied.resource.origin) if applied and applied.resource.origin else None
     if origin is not None and origin.exists() and not in_ray_job():
         return origin
+    folders = _projects(platform, applied.resource.project if applied else "")
     try:
-        return _find(platform, family, [d for d in _projects(platform) if d.is_dir()])
+        return _find(platform, family, [folder for folder in folders if folder.is_dir()])
     except NotFound as error:
         if (sent := latest_sent(platform, family)) is not None:
             return _find(platform, family, [sent])
@@ -61,20 +63,23 @@ def sent_to(platform: Platform, run_id: str) -> Path:
 
 def _find(platform: Platform, family: str, folders: Sequence[Path]) -> Path:
     """The file of a family, which may have a shorter name in its own project."""
-    try:
-        return find_model(family, folders)
-    except NotFound:
-        short, names = family.partition(".")[2], platform.names("ModelFamily")
-        for folder in folders if short else ():
-            if names.own(project_here(folder), "ModelFamily", short) == family:
-                return find_model(short, [folder])
-        raise
+    with user_errors(*folders):
+        try:
+            return find_model(family, folders)
+        except NotFound:
+            short, names = family.partition(".")[2], platform.names("ModelFamily")
+            for folder in folders if short else ():
+                if names.own(project_here(folder), "ModelFamily", short) == family:
+                    return find_model(short, [folder])
+            raise
 
 
-def _projects(platform: Platform) -> list[Path]:
+def _projects(platform: Platform, project: str) -> list[Path]:
+    """Where to look for a model. Looking runs code, so other projects are left out if possible."""
     here = Path.cwd()
     with platform.catalog() as catalog:
-        applied = [Path(each.origin) for each in catalog.resources("Project") if each.origin]
+        projects = [each for each in catalog.resources("Project") if project in ("", each.name)]
+    applied = [Path(each.origin) for each in projects if each.origin]
     nearby = sorted(path.parent for path in here.glob(f"examples/*/{DEFINITIONS_FILE}"))
     # In a Ray job, the current folder is the uploaded code, which is the code to run.
     return [here, *nearby, *applied] if in_ray_job() else [*applied, here, *nearby]
@@ -82,7 +87,9 @@ def _projects(platform: Platform) -> list[Path]:
 
 def own_model(platform: Platform, file: Path) -> CanvasModel:
     """The model in a file, with the stored names of what it reads and of its family."""
-    model, names = load_model(file), platform.names(TABLE, "FeatureService", "ModelFamily")
+    with user_errors(import_folders(file)[1]):
+        model = load_model(file)
+    names = platform.names(TABLE, "FeatureService", "ModelFamily")
     project = project_here(project_of(file))
     if not project:
         return model

@@ -348,5 +348,11 @@ def _is_shadowed(error: TypeError, name: str, function: Any) -> bool:
 def _place(error: BaseException, file: Path) -> str:
     """The file and line of the innermost call in the project."""
     calls = reversed(traceback.extract_tb(error.__traceback__))
-    inside = (call for call in calls if Path(call.filename).is_relative_to(file.parent))
+    project = import_folders(file)[1]
+    inside = (
+        call
+        for call in calls
+        if (path := Path(call.filename)).is_relative_to(project)
+        and "site-packages" not in path.relative_to(project).parts
+    )
     return next((f"{call.filename}:{call.lineno}" for call in inside), str(file))

@@ -1,0 +1,85 @@
+"""Points the errors of a training at the file and line in the user's project."""
+
+from __future__ import annotations
+
+import os
+import re
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tondo.app.errors import Cancelled, TondoError
+from tondo.features.extras import install_hint
+from tondo.training.errors import TrainingError
+
+_FRAME = re.compile(r'File "([^"\n]+)", line (\d+)')
+_COLORS = re.compile(r"\x1b\[[\d;]*m")
+_LOCATED = re.compile(r"[^\n:]+\.py:\d+: ", re.IGNORECASE)
+_PACKAGED = re.compile(r".*/tondo-model-[^/]+/code/(.+)")
+"""A custom model's class runs from a temporary copy of the project."""
+_LIBRARIES = frozenset({"site-packages", "dist-packages"})
+_HINT = "Fix the error in the project's code, and train again."
+
+
+@contextmanager
+def user_errors(*projects: Path) -> Iterator[None]:
+    """Raises errors of the block as ``models/x/model.py:12: ValueError: …``.
+
+    Paths are relative to the project's folder, which may be a copy that the user has never seen.
+    Errors that did not pass through the code of one of the ``projects`` are left as they are.
+    """
+    try:
+        yield
+    except Cancelled:
+        raise
+    except Exception as error:
+        for project in projects:
+            if (located := _located(error, project.resolve())) is not None:
+                raise located from error
+        raise
+
+
+def _located(error: Exception, project: Path) -> TondoError | None:
+    if not isinstance(error, TondoError):
+        place = _location(error, project)
+        hint = install_hint(error) or _HINT
+        return TrainingError(f"{place}: {_summary(error)}", hint) if place else None
+    what = error.what.replace(f"{project}{os.sep}", "")
+    if not _LOCATED.match(what) and (place := _location(error, project)):
+        what = f"{place}: {what}"
+    return None if what == error.what else type(error)(what, error.hint)
+
+
+def _summary(error: BaseException) -> str:
+    """The type and message of an error, without the traceback that another process put in it."""
+    text = _COLORS.sub("", str(error)).strip()
+    frames = list(_FRAME.finditer(text))
+    if not frames:
+        return f"{type(error).__name__}: {text}" if text else type(error).__name__
+    rest = text[frames[-1].end() :].splitlines()[1:]
+    return "\n".join(line for line in rest if line[:1].strip()) or type(error).__name__
+
+
+def _location(error: BaseException | None, project: Path) -> str:
+    """``file:line`` of the innermost call in the project; empty if there is none."""
+    location = ""
+    while error is not None:
+        calls = [(f.filename, str(f.lineno)) for f in traceback.extract_tb(error.__traceback__)]
+        calls += _FRAME.findall(str(error))  # Ray's workers send their tracebacks as text
+        inside = [f"{name}:{line}" for file, line in calls if (name := _relative(file, project))]
+        location = inside[-1] if inside else location
+        if inside and not isinstance(error, TondoError):
+            break  # what the user's code has caught and replaced is not the cause
+        error = error.__cause__ or error.__context__
+    return location
+
+
+def _relative(file: str, project: Path) -> str:
+    """The path of a file within the project; empty for other files and installed packages."""
+    if packaged := _PACKAGED.fullmatch(file):
+        return packaged[1]
+    if not Path(file).is_relative_to(project):
+        return ""
+    path = Path(file).relative_to(project)
+    return "" if _LIBRARIES & set(path.parts) else path.as_posix()
