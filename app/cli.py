@@ -160,7 +160,7 @@ def run(arguments: Sequence[str]) -> int:
     command = [argument for argument in arguments if argument != "--debug"]
     logging.getLogger("tondo").setLevel(logging.DEBUG if debug else logging.NOTSET)
     try:
-        with new_session():
+        with new_session(_name_of(command)):
             answer = _tree()(args=command, prog_name="tondo", standalone_mode=False)
         if answer == INTERRUPTED:
             raise KeyboardInterrupt  # which typer had turned into an exit code
@@ -172,6 +172,16 @@ def run(arguments: Sequence[str]) -> int:
     except KeyboardInterrupt:
         _print_error("interrupted", "")
         return INTERRUPTED
+
+
+def _name_of(arguments: Sequence[str]) -> str:
+    """The command that the arguments name, such as ``tondo keys create``."""
+    words, group = ["tondo"], _tree()
+    for word in arguments:
+        if (group := getattr(group, "commands", {}).get(word)) is None:
+            break
+        words.append(word)
+    return " ".join(words)
 
 
 def _report(error: Exception) -> int:

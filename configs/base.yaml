@@ -129,7 +129,7 @@ online:
   cassandra_ca_file: ""         # the authority's certificate; turns on TLS
 
 training:
-  sent_code: "on"               # whether owners may send code, which can do all that Tondo can
+  sent_code: "on"               # who may send code: "on" (owners), developers (too) or "off"
   max_loss: 0.2                 # share by which a new version may be worse, whatever its gates allow
   variables: ""                 # comma-separated secrets of the gateway that trainings get too
   cache_bytes: 10000000000      # disk space for outputs of training steps; 0: keep none

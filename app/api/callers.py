@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from tondo.app.access.roles import EVERYWHERE, ROLES, Identity, Role
-from tondo.app.access.single_sign_on import Person, SingleSignOn
+from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
+from tondo.app.access.single_sign_on import SingleSignOn
 from tondo.app.control.policies import projects_in
 from tondo.app.control.specs import ProjectSpec
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.submitters import AUTOMATIONS, TOKEN_PREFIX, Delegate, verify_token
 from tondo.serving.errors import Unauthorized
 
 LOCAL = Identity("local", {EVERYWHERE: Role.OPERATOR})
@@ -21,7 +22,7 @@ _EVERYBODY = "*"
 
 
 class Callers:
-    """Identifies callers by an API key or by a token of single sign-on."""
+    """Identifies callers by an API key, a token of single sign-on, or the token of a job."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
@@ -44,6 +45,8 @@ class Callers:
         token = _token(authorization)
         if not token:
             raise Unauthorized("the request has no API key", _HINT)
+        if token.startswith(TOKEN_PREFIX):
+            return self.by_job(token)
         key = self._platform.keys().find(token)
         if key is None and self._sign_on is None:
             raise Unauthorized("the request has no valid API key", _HINT)
@@ -61,10 +64,30 @@ class Callers:
                 f"{person.name!r} could be taken for a group, a key or the platform itself",
                 "Set sign_on.name_claim to a claim with e-mail addresses or plain names.",
             )
-        return self._identity(person)
+        groups = tuple(person.groups)
+        return Delegate(person.name, self._roles(person.name, groups), groups=groups)
 
-    def _identity(self, person: Person) -> Identity:
-        names = {person.name, *(f"{_GROUP}{group}" for group in person.groups)}
+    def by_job(self, token: str) -> Identity:
+        """The submitter of the job with this token, with the roles that they have now.
+
+        Schedules and rules are developers of their project. Raises Unauthorized.
+        """
+        submitter = verify_token(self._platform.home, token)
+        name, roles = submitter.name, dict[str, Role]()
+        if name.startswith(KEY):
+            keys = {(k.identity.name, k.created_at): k for k in self._platform.keys().list()}
+            if (key := keys.get((name, submitter.key_created_at or 0))) is None:
+                what = f"this job acts as {name}, which was revoked or has expired"
+                raise Unauthorized(what, "Submit the job again with a valid key.")
+            roles |= key.identity.roles
+        elif name.startswith(AUTOMATIONS):
+            roles[submitter.project] = Role.DEVELOPER
+        else:
+            roles = self._roles(name, submitter.groups)
+        return Delegate(name, roles, groups=submitter.groups, job=submitter.job)
+
+    def _roles(self, name: str, groups: Collection[str]) -> dict[str, Role]:
+        names = {name, *(f"{_GROUP}{group}" for group in groups)}
         with self._platform.catalog() as catalog:
             projects = projects_in(catalog.resources("Project"))
         roles = roles_of(names, projects)
@@ -72,7 +95,7 @@ class Callers:
             roles[EVERYWHERE] = Role.OPERATOR
         elif (names | {_EVERYBODY}) & _listed(self._settings.viewers):
             roles[EVERYWHERE] = Role.VIEWER
-        return Identity(person.name, roles)
+        return roles
 
 
 def roles_of(names: Collection[str], projects: Mapping[str, ProjectSpec]) -> dict[str, Role]:

@@ -1,15 +1,17 @@
 """Ray's routes for jobs, with which its own client and command work for everybody with a key.
 
 Ray's dashboard answers them, to which only the platform itself has access: its token allows
-everything. What a caller may do follows the rules for trainings with code from elsewhere.
+everything. What a caller may do follows the rules for trainings with code from elsewhere, and a
+job acts as whoever submitted it.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from secrets import token_hex
-from typing import Annotated
+from typing import Annotated, Any
 
 import orjson
 from fastapi import Path, Request, Response, WebSocket
@@ -21,7 +23,7 @@ from tondo.app.api.entrance import REFUSED
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.models.request import job_of
-from tondo.app.models.training_quota import refuse_job_over_quota
+from tondo.app.models.training_quota import admitting_job
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, of_caller, refuse_without
 from tondo.app.operations.sent_code import refuse_code
@@ -30,11 +32,21 @@ from tondo.app.platform import jobs
 from tondo.app.platform.change_record import on_record
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.settings import SUBMITTER_VARIABLE
+from tondo.app.platform.submitters import submitter_for, variables_for
 
 routes = Routes("Ray jobs")
 _NAME = r"^\w[\w.-]*$"
 _SCRIPT = re.compile(r"(?<=\s)(-m [\w.]+|[\w./-]+\.(py|sh))(?=\s|$)")
 Name = Annotated[str, Path(pattern=_NAME)]
+
+
+class RuntimeEnv(BaseModel):
+    """Ray's runtime environment of a job; what is not named here is passed on."""
+
+    model_config = ConfigDict(extra="allow")
+
+    env_vars: dict[str, Any] | None = None
 
 
 class NewJob(BaseModel):
@@ -45,6 +57,7 @@ class NewJob(BaseModel):
     entrypoint: str
     submission_id: Annotated[str | None, Field(pattern=_NAME)] = None
     metadata: dict[str, str] | None = None
+    runtime_env: RuntimeEnv | None = None
 
 
 @routes.add("GET", "/version", Role.VIEWER, Scope.CHOSEN)
@@ -53,33 +66,48 @@ def version(platform: Installed, who: Caller) -> Response:
     return _answer(platform, "GET", "version")
 
 
-@routes.add("GET", "/packages/{protocol}/{package}", Role.OWNER, Scope.CHOSEN)
+@routes.add("GET", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN)
 def find_package(platform: Installed, who: Caller, protocol: Name, package: Name) -> Response:
     """Whether a folder that a job needs was sent before."""
+    refuse_code(platform, who, None)
     return _answer(platform, "GET", f"packages/{protocol}/{package}")
 
 
-@routes.add("PUT", "/packages/{protocol}/{package}", Role.OWNER, Scope.CHOSEN)
+@routes.add("PUT", "/packages/{protocol}/{package}", Role.DEVELOPER, Scope.CHOSEN)
 async def send_package(
     platform: Installed, who: Caller, request: Request, protocol: Name, package: Name
 ) -> Response:
     """Takes a folder that a job needs, as an archive."""
+    refuse_code(platform, who, None)
     path, body = f"packages/{protocol}/{package}", await request.body()
     return await run_in_threadpool(_answer, platform, "PUT", path, body)
 
 
-@routes.add("POST", "/jobs/", Role.OWNER, Scope.CHOSEN)
-def submit(platform: Installed, who: Caller, request: NewJob) -> Response:
+@routes.add("POST", "/jobs/", Role.DEVELOPER, Scope.CHOSEN)
+def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> Response:
     """Starts a job for the ``project`` in its metadata, or the only one that the caller has."""
-    metadata = request.metadata or {}
+    metadata = {k: v for k, v in (request.metadata or {}).items() if k not in jobs.RESERVED}
     project = _project_for(platform, who, metadata.get(jobs.PROJECT, ""))
-    refuse_job_over_quota(platform, project)
     id = request.submission_id or f"raysubmit_{token_hex(8)}"
     if id.startswith(job_of("")):
         raise BadInput(f"ids that begin with {job_of('')} belong to trainings", "Choose another.")
     about = {"submission_id": id, "metadata": {**metadata, jobs.PROJECT: project, "by": who.name}}
-    body = orjson.dumps(request.model_dump(exclude_none=True) | about)
-    return _change(platform, id, "submit", "POST", "jobs/", body, _program(request.entrypoint))
+    submitter = submitter_for(platform, who, project)
+    identity = variables_for(submitter and replace(submitter, job=id, host=http.url.netloc))
+    job = _without_submitter(request.model_dump(exclude_none=True))
+    job["runtime_env"]["env_vars"] = job["runtime_env"].get("env_vars", {}) | identity
+    body, program = orjson.dumps(job | about), _program(request.entrypoint)
+    with admitting_job(platform, project):
+        return _change(platform, id, "submit", "POST", "jobs/", body, program)
+
+
+def _without_submitter(job: Data) -> Data:
+    """A job without the variable that says whom it acts for, which is the platform's business."""
+    environment = dict(job.get("runtime_env") or {})
+    variables = environment.pop("env_vars", None) or {}
+    if others := {name: text for name, text in variables.items() if name != SUBMITTER_VARIABLE}:
+        environment["env_vars"] = others
+    return {**job, "runtime_env": environment}
 
 
 def _program(entrypoint: str) -> str:
@@ -199,7 +227,7 @@ def _home(job: Data, families: Mapping[str, str]) -> str:
 
 def _shown(who: Identity, job: Data, home: str) -> Data:
     """A job without its environment, which may have passwords, for those who only look."""
-    return job if who.may(Role.OWNER, home) else {**job, "runtime_env": {}}
+    return _without_submitter(job) if who.may(Role.OWNER, home) else {**job, "runtime_env": {}}
 
 
 def _answer(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:

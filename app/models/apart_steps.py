@@ -8,7 +8,7 @@ from __future__ import annotations
 import shutil
 import sys
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
 from typing import Any
@@ -17,12 +17,15 @@ import orjson
 
 from tondo.app.models.limited_process import run_limited
 from tondo.app.models.trainers import trainer_of
+from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.compose import open_platform
 from tondo.app.platform.home import Home
 from tondo.app.platform.other_nodes import kept_near
+from tondo.app.platform.submitters import inherited_variables
 from tondo.app.projects.loading import load_model
 from tondo.features.compute_time import ComputeTime, count, counted, measured
 from tondo.features.errors import TondoError
+from tondo.features.project_folders import import_folders
 from tondo.training import steps
 from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import STEPS, Resources
@@ -75,7 +78,15 @@ class ApartSteps:
         return output.value if output else None
 
     def _run(self, needed: Resources, folder: Path, name: str) -> tuple[int, str]:
-        command = [sys.executable, "-m", "tondo.app.models.apart_steps", str(folder)]
+        identity = [f"{name}={value}" for name, value in inherited_variables().items()]
+        command = [
+            "env",
+            *identity,
+            sys.executable,
+            "-m",
+            "tondo.app.models.apart_steps",
+            str(folder),
+        ]
         limits = folder / "log", needed.time_limit, needed.memory
         if self.connected is None:
             return run_limited(command, *limits)
@@ -100,9 +111,8 @@ def task_options(needed: Resources) -> dict[str, Any]:
     return options | ({"label_selector": needed.labels} if needed.labels else {})
 
 
-def _work(folder: Path) -> None:
+def _work(folder: Path, request: Mapping[str, Any]) -> None:
     """Runs the requested step in this process."""
-    request = orjson.loads((folder / _REQUEST).read_bytes())
     values = StepCache(folder / "values", sys.maxsize)
 
     def read(name: str) -> Any:
@@ -121,7 +131,9 @@ def _work(folder: Path) -> None:
 
 def _answer(folder: Path) -> int:
     try:
-        _work(folder)
+        request = orjson.loads((folder / _REQUEST).read_bytes())
+        with user_errors(import_folders(Path(request["file"]))[1]):
+            _work(folder, request)
     except Exception as error:
         traceback.print_exc()
         if not isinstance(error, TondoError):

@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.errors import BadInput
-from tondo.app.models.rebuild import RecordedRun, recorded_run
+from tondo.app.models.rebuild import RecordedRun, recorded_run, training_again
 from tondo.app.models.request import RunRequest, new_run_id
 from tondo.app.models.run import Advance, Run
 from tondo.app.models.run_folder import at_work
@@ -65,7 +65,8 @@ def compress(
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
         served = _served(platform, run.frame.plan)
-        candidates, impossible = variants(context, version.version, package, limit, served)
+        with training_again(platform, version, run):
+            candidates, impossible = variants(context, version.version, package, limit, served)
         best, why = choose(candidates, limit)
         is_new = register and best.name != ORIGINAL
         return {

@@ -13,9 +13,13 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
+from tondo.app.models.compute_usage import metered, unrecorded_file
 from tondo.app.models.model_files import model_file, sent_for
+from tondo.app.models.request import new_run_id
 from tondo.app.models.run import Advance
 from tondo.app.models.trainers import trainer_of
+from tondo.app.models.training_quota import training_slot
+from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.client import control, controlled_gallery, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.loading import load_library, load_model
@@ -69,6 +73,20 @@ def recorded_run(platform: Platform, version: ModelVersion) -> Iterator[Recorded
         model = replace(model, family=version.family, service=version.service)
         model = _as_trained(platform, version, model)
         yield RecordedRun(file, model, frame, folder)
+
+
+@contextmanager
+def training_again(platform: Platform, version: ModelVersion, run: RecordedRun) -> Iterator[None]:
+    """Wraps work that trains a version's model without a run. It counts for the project's quota.
+
+    Raises Conflict if the project may not begin another training.
+    """
+    with (
+        training_slot(platform, version.family, new_run_id(version.family)),
+        metered(unrecorded_file(platform, version.family)),
+        user_errors(import_folders(run.file)[1]),
+    ):
+        yield
 
 
 def _gone(version: ModelVersion, what: str, hint: str) -> NotFound:
@@ -177,7 +195,7 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> dict
     Raises DamagedData if the result differs, and whatever ``recorded_run`` does.
     """
     advance("find the inputs", 0, 0)
-    with recorded_run(platform, version) as run:
+    with recorded_run(platform, version) as run, training_again(platform, version, run):
         ports = RunPorts(
             MemoryGallery(platform.clock),
             platform.artifacts(),

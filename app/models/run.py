@@ -17,18 +17,20 @@ from tondo.app.errors import NotFound, TondoError
 from tondo.app.models import results, run_folder
 from tondo.app.models.apart_steps import ApartSteps
 from tondo.app.models.cluster_fit import check_fit, nodes_of
+from tondo.app.models.compute_usage import USAGE_FILE, Usage, metered
 from tondo.app.models.costs import run_costs
 from tondo.app.models.request import RunRequest
 from tondo.app.models.rows import RowSource
 from tondo.app.models.runs import record_run
 from tondo.app.models.trainers import given_trainer, near_trainer, trainer_of, with_columns_of
 from tondo.app.models.tuning import check_search, searched
+from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.client import Control, controlled_gallery, whoami
-from tondo.app.platform.cluster import Cluster, connect, ray_job
+from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result
+from tondo.app.platform.submitters import current_job
 from tondo.app.store.online import not_online
-from tondo.features.compute_time import Meter
 from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
@@ -97,7 +99,6 @@ class Run:
     advance: Advance
     code: CodeState
     progress_text: ProgressText = field(default_factory=ProgressText)
-    meter: Meter = field(default_factory=Meter)
     recorded_inputs: RunInputs | None = None
 
     @property
@@ -107,28 +108,34 @@ class Run:
 
     def recorded(self) -> dict[str, Any]:
         """Runs the training and records its outcome in a Run resource."""
-        self._record(RUNNING, "training")
+        with metered(self.folder / USAGE_FILE) as usage:
+            return self._recorded(usage)
+
+    def _recorded(self, usage: Usage) -> dict[str, Any]:
+        self._record(RUNNING, "training", usage)
         try:
             with run_folder.cancellable(self.folder):
-                result = self._result()
+                with user_errors(import_folders(self.file)[1]):
+                    result = self._result()
                 detail = {name: result[name] for name in _RECORDED if name in result}
                 is_same = bool(result.get("nothingToDo"))
                 is_new = bool(result["version"]) and not is_same
                 why = f"version {result['version']}: {result['why']}" if is_new else result["why"]
                 write_result(self.folder, result)  # first, as those who wait look at the record
-                self._record(UNCHANGED if is_same else SUCCEEDED, why, **detail)
+                self._record(UNCHANGED if is_same else SUCCEEDED, why, usage, **detail)
         except BaseException as error:
             interrupted = run_folder.interruption(self.folder, error)
             if interrupted is None:
-                self._record_end(FAILED, write_error(self.folder, error).what)
+                self._record_end(FAILED, write_error(self.folder, error).what, usage)
                 raise
-            self._record_end(CANCELLED, f"cancelled by {run_folder.settle(self.folder, whoami())}")
+            by = run_folder.settle(self.folder, whoami())
+            self._record_end(CANCELLED, f"cancelled by {by}", usage)
             raise interrupted from None
         return result
 
-    def _record_end(self, phase: str, message: str) -> None:
+    def _record_end(self, phase: str, message: str, usage: Usage) -> None:
         with suppress(TondoError):  # the reason for the end says more than this one
-            self._record(phase, message)
+            self._record(phase, message, usage)
 
     def _result(self) -> dict[str, Any]:
         model = self.model
@@ -248,7 +255,7 @@ class Run:
         self.advance(step, progress.done, progress.total)
         write_progress(self.folder, step, progress.done, progress.total)
 
-    def _record(self, phase: str, message: str, **detail: Any) -> None:
+    def _record(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
         about = {
             "by": self.request.by or whoami(),
             "parameters": self.model.settings(),
@@ -256,9 +263,9 @@ class Run:
             "table": self.model.spine.place,
         }
         if phase != RUNNING:
-            detail |= run_costs(self.meter.taken(), self.platform.settings.training)
+            detail |= run_costs(usage.total(), self.platform.settings.training)
         status = run_status(phase, message, self.platform.clock.now(), about | detail)
-        spec = self.request.spec(ray_job())
+        spec = self.request.spec(current_job())
         record_run(self.commands, self.request.run_id, spec, status)
 
 

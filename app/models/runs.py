@@ -23,6 +23,8 @@ from tondo.app.control.runs import (
     message_of,
 )
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.models.compute_usage import USAGE_FILE, saved_usage
+from tondo.app.models.costs import run_costs
 from tondo.app.models.gallery import find_version, main_metrics
 from tondo.app.models.request import job_of
 from tondo.app.models.run_folder import cancelled_by, is_at_work, last_sign, settle
@@ -133,7 +135,9 @@ def without_process(platform: Platform, run: Stored) -> Stored:
     by = cancelled_by(folder)
     phase, message = (CANCELLED, f"cancelled by {by}") if by else (FAILED, LOST)
     at = max(run.created_at, last_sign(folder))
-    return replace(run, status=ended(run, phase, message, at))
+    time = saved_usage(folder / USAGE_FILE)
+    costs = {} if time is None else run_costs(time, platform.settings.training)
+    return replace(run, status=ended(run, phase, message, at, **costs))
 
 
 def cancel(platform: Platform, name: str) -> Data:

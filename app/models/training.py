@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from tondo.app.access.roles import Identity, caller
 from tondo.app.control.runs import FAILED, run_status
 from tondo.app.errors import (
     AppError,
@@ -30,12 +31,14 @@ from tondo.app.models.request import (
 from tondo.app.models.run import Advance, Run
 from tondo.app.models.runs import record_run
 from tondo.app.models.trainers import as_given
-from tondo.app.models.training_quota import refuse_over_quota
+from tondo.app.models.training_quota import refuse_over_quota, training_slot
+from tondo.app.models.training_slots import admission_lock
 from tondo.app.platform import jobs
 from tondo.app.platform.client import control, whoami
-from tondo.app.platform.cluster import in_ray_job, ray_job
+from tondo.app.platform.cluster import in_ray_job
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import latest_progress, read_error, read_result, write_error
+from tondo.app.platform.submitters import AUTOMATIONS, current_job, submitter_for, variables_for
 from tondo.app.projects.loading import model_files
 from tondo.training.canvas import Resources
 from tondo.training.provenance import code_state
@@ -82,11 +85,25 @@ def start(platform: Platform, request: RunRequest) -> None:
             f"the platform of {platform.home.root} is down",
             "Start it with tondo up, or train in this process with --local.",
         )
-    refuse_over_quota(platform, request.family, request.run_id)
-    folder = platform.home.training / request.run_id
-    keep_request(folder, replace(request, by=request.by or whoami()))
+    folder, job = platform.home.training / request.run_id, job_of(request.run_id)
     about = {"model": request.family, "run": request.run_id}
-    jobs.submit(cluster, job_of(request.run_id), [str(folder)], about, module=_JOB)
+    about |= {jobs.PARENT: parent} if (parent := current_job()) else {}
+    variables = _identity_variables(platform, request)
+    with admission_lock(platform.home):
+        refuse_over_quota(platform, request.family, request.run_id)
+        keep_request(folder, replace(request, by=request.by or whoami()))
+        jobs.submit(cluster, job, [str(folder)], about, module=_JOB, variables=variables)
+
+
+def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, str]:
+    """The variables with which the model's code acts as whoever started the training."""
+    if platform.settings.http.api == "off":  # then there are no teams, and no API to call
+        return {}
+    with platform.catalog() as catalog:
+        family = catalog.find("ModelFamily", request.family)
+    who = Identity(request.by, {}) if request.by.startswith(AUTOMATIONS) else caller.get()
+    submitter = submitter_for(platform, who, family.resource.project if family else "")
+    return variables_for(submitter and replace(submitter, job=job_of(request.run_id)))
 
 
 def why_here(platform: Platform, request: RunRequest) -> str:
@@ -154,19 +171,22 @@ def run_here(platform: Platform, request: RunRequest, advance: Advance) -> dict[
             write_error(platform.home.training / request.run_id, error)
             status = run_status(FAILED, error.what, platform.clock.now(), {"by": request.by})
             with control(platform, f"tondo train {request.family}") as commands:
-                record_run(commands, request.run_id, request.spec(ray_job()), status)
+                record_run(commands, request.run_id, request.spec(current_job()), status)
         raise
     model = model if request.file is None else as_given(model, request.file, request.learned_until)
     request = replace(request, run_id=request.run_id or new_run_id(request.family))
     folder = platform.home.training / request.run_id
-    keep_request(folder, request)
     cluster = platform.cluster() if in_ray_job() or request.file else None
     if cluster is None and in_ray_job():
         raise Unavailable(
             f"this job does not run on the cluster of {platform.home.root}",
             "Set TONDO_HOME in the job's runtime environment.",
         )
-    with control(platform, f"tondo train {request.family}") as commands:
+    with (
+        training_slot(platform, model.family, request.run_id),
+        control(platform, f"tondo train {request.family}") as commands,
+    ):
+        keep_request(folder, request)
         run = Run(platform, request, model, file, cluster, commands, advance, code)
         with run_folder.at_work(folder):
             return run.recorded()

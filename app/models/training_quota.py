@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
+from tondo.app.access.roles import caller
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.quotas import WINDOW, Used, deployments_of, quotas_of, spent, used
 from tondo.app.control.resources import Resource, Status, Stored
 from tondo.app.control.runs import OPEN
 from tondo.app.control.specs import QuotaSpec
 from tondo.app.errors import Conflict
+from tondo.app.models.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
+from tondo.app.models.costs import run_costs
 from tondo.app.models.request import family_of, job_of
+from tondo.app.models.training_slots import Slot, admission_lock, held_slots, holding
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.submitters import current_job, current_submitter
+from tondo.features.durations import HOUR, SECOND
 
 _Known = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, Used]]
 """The quotas for trainings, the project of each model family, and what each project uses."""
@@ -26,11 +33,13 @@ class TrainingQuotas:
     """Says which trainings have to wait.
 
     What the projects use is looked up once, until ``renew``, since there may be very many runs.
-    ``run`` does not count: it is on record because it is about to start.
+    ``run`` does not count: it is on record because it is about to start. Nor does ``job``, which
+    starts it.
     """
 
     platform: Platform
     run: str = ""
+    job: str = ""
     _known: _Known | None = None
 
     def renew(self) -> None:
@@ -59,17 +68,35 @@ class TrainingQuotas:
             if all(limit is None for limit in limits):
                 return (), {}, defaultdict(Used)
             homes = _homes(catalog)
-            return quotas, homes, _used(self.platform, catalog, homes, self.run)
+            return quotas, homes, _used(self.platform, catalog, homes, self.run, self.job)
 
 
 def refuse_over_quota(platform: Platform, family: str, run: str) -> None:
     """Raises Conflict if a model's project may not begin another training, this run, now."""
-    _refuse(TrainingQuotas(platform, run).over(family))
+    _refuse(TrainingQuotas(platform, run, current_job()).over(family))
 
 
-def refuse_job_over_quota(platform: Platform, project: str) -> None:
-    """Raises Conflict if a project may not begin another job now: those count like trainings."""
-    _refuse(TrainingQuotas(platform).over_in(project))
+@contextmanager
+def admitting_job(platform: Platform, project: str) -> Iterator[None]:
+    """Wraps the submission of a user's job, which counts like a training. Raises Conflict."""
+    with admission_lock(platform.home):
+        _refuse(TrainingQuotas(platform).over_in(project))
+        yield
+
+
+@contextmanager
+def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
+    """Counts the block as a training in this process. Raises Conflict if it exceeds a quota.
+
+    Quotas do not hold back an operator who works while the platform is down.
+    """
+    is_limited = platform.cluster() or caller.get() or current_submitter()
+    with ExitStack() as held:
+        if is_limited and current_job() != job_of(run):  # else it was admitted with its job
+            with admission_lock(platform.home):
+                refuse_over_quota(platform, family, run)
+                held.enter_context(holding(platform.home, Slot(run, family, current_job())))
+        yield
 
 
 def _refuse(why: str) -> None:
@@ -96,24 +123,56 @@ def _homes(catalog: Catalog) -> Mapping[str, str]:
 
 
 def _used(
-    platform: Platform, catalog: Catalog, homes: Mapping[str, str], besides: str = ""
+    platform: Platform, catalog: Catalog, homes: Mapping[str, str], besides: str = "", job: str = ""
 ) -> Mapping[str, Used]:
-    """What the trainings of each project use, except a run that is about to start.
+    """What the trainings of each project use, except a run that ``job`` is about to start.
 
-    Jobs count from when they are submitted, which is seconds before their runs are on record. A
-    job of a user counts as one training, however many it starts.
+    A user's job counts as one training while it runs none, and otherwise its trainings count.
     """
-    now = platform.clock.now()
+    now, cluster = platform.clock.now(), platform.cluster()
     runs, open_runs = defaultdict[str, list[Stored]](list), defaultdict[str, set[str]](set)
     for run in catalog.created_since("Run", now - WINDOW):
-        runs[homes.get(run.resource.spec["model"], "")].append(run)
-    cluster, prefix = platform.cluster(), job_of("")
+        runs[homes.get(run.resource.spec["model"], "")].append(_with_hours(platform, run))
+    open_jobs = {} if cluster is None else jobs.open_metadata(cluster)
+    busy = set[tuple[str, str]]()
+    for name, family, parent in _open_trainings(platform, catalog, open_jobs):
+        open_runs[homes.get(family, "")].add(name)
+        busy.add((homes.get(family, ""), parent))
+    for id, about in open_jobs.items():
+        project = about.get(jobs.PROJECT, "")
+        if project and id != job and (project, id) not in busy:
+            open_runs[project].add(f"Job/{id}")
+    usage = defaultdict[str, Used](Used)
+    usage |= {p: used(runs[p], open_runs[p] - {besides}, now) for p in {*runs, *open_runs}}
+    for family, time in unrecorded_usage(platform, now - WINDOW):
+        before = usage[homes.get(family, "")]
+        usage[homes.get(family, "")] = replace(
+            before,
+            cpu_hours=before.cpu_hours + time.cpu * SECOND / HOUR,
+            gpu_hours=before.gpu_hours + time.gpu * SECOND / HOUR,
+        )
+    return usage
+
+
+def _open_trainings(
+    platform: Platform, catalog: Catalog, open_jobs: Mapping[str, Mapping[str, str]]
+) -> Iterator[Slot]:
+    """The trainings that have not ended; one may come several times.
+
+    Slots and jobs count from their start, which is seconds before their runs are on record.
+    """
+    yield from held_slots(platform.home)
     for run in catalog.in_phase("Run", *OPEN):
-        name = (run.resource.spec["job"] or run.resource.name).removeprefix(prefix)
-        open_runs[homes.get(run.resource.spec["model"], "")].add(name)
-    for job, project in ({} if cluster is None else jobs.open_jobs(cluster)).items():
-        name = job.removeprefix(prefix)
-        if project or name != job:
-            open_runs[project or homes.get(family_of(name), "")].add(name)
-    projects = {*runs, *open_runs}
-    return defaultdict(Used, {p: used(runs[p], open_runs[p] - {besides}, now) for p in projects})
+        yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
+    for id, about in open_jobs.items():
+        if (name := id.removeprefix(job_of(""))) != id:
+            yield Slot(name, about.get("model") or family_of(name), about.get(jobs.PARENT, ""))
+
+
+def _with_hours(platform: Platform, run: Stored) -> Stored:
+    """The run with the time that it has used so far, if it is running or was killed."""
+    if "cpuSeconds" in run.status.detail:
+        return run
+    time = saved_usage(platform.home.training / run.resource.name / USAGE_FILE)
+    costs = {} if time is None else run_costs(time, platform.settings.training)
+    return replace(run, status=replace(run.status, detail={**run.status.detail, **costs}))

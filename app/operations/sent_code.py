@@ -1,31 +1,54 @@
-"""The code of a project that somebody sends, which can do all that the platform can."""
+"""Who may send code to the platform, where it can do all that the platform can."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from tondo.app.access.roles import Identity, Role
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.errors import BadInput
 from tondo.app.operations.permissions import refuse_without
 from tondo.app.platform.compose import Platform
+from tondo.app.projects.here import project_here
 from tondo.app.projects.sending import unpack
 from tondo.serving.errors import Forbidden
 
 
-def project_in(platform: Platform, who: Identity, code: str, folder: Path, project: str) -> Path:
+def project_in(
+    platform: Platform, who: Identity, code: str, folder: Path, project: str, instead: str = ""
+) -> Path:
     """The project folder ``code``, or ``folder`` with the files of a packed one.
 
-    Raises Forbidden for those who do not own the project, and if code may not be sent.
+    Raises Forbidden as ``refuse_code`` does, and BadInput for the code of another project.
     """
     if Path(code).is_dir():  # it is on this machine
         return Path(code)
-    refuse_code(platform, who, project)
+    refuse_code(platform, who, project, instead)
     unpack(Path(code), folder, project)
+    named = project_here(folder)
+    if project not in ("", EVERYWHERE) and named != project:  # its names would be meant there
+        what = f"the model belongs to project {project}, but the code to {named or 'no project'}"
+        raise BadInput(what, f"Run the command in the folder of project {project}.")
     return folder
 
 
-def refuse_code(platform: Platform, who: Identity, project: str) -> None:
-    """Raises Forbidden for those who do not own a project, and if code may not be sent."""
-    refuse_without(who, Role.OWNER, project)
-    if platform.settings.training.sent_code == "off":
-        what = "this platform runs only code that is on its machine"
-        raise Forbidden(what, "Ask an operator to apply the project there.")
+def refuse_code(platform: Platform, who: Identity, project: str | None, instead: str = "") -> None:
+    """Raises Forbidden unless the caller may send code for a project; with None, for any project.
+
+    ``instead`` is a sentence on how to go on without sending code.
+    """
+    setting = platform.settings.training.sent_code
+    if setting == "off":
+        what = "sending code is turned off: this platform runs only code that is on its machine"
+        hint = "Ask an operator to apply the project there, or to change training.sent_code."
+        raise Forbidden(what, f"{hint} {instead}".strip())
+    role = Role.DEVELOPER if setting == "developers" else Role.OWNER
+    if who.may_somewhere(role) if project is None else who.may(role, project):
+        return
+    if project is not None:
+        refuse_without(who, Role.DEVELOPER, project)
+    where = "a project" if project in (None, "", EVERYWHERE) else f"project {project}"
+    what = (
+        f"this sends code to the platform, and {who.name} needs the owner role in {where} for that"
+    )
+    hint = 'Ask an owner to run it, or an operator to set training.sent_code to "developers".'
+    raise Forbidden(what, f"{hint} {instead}".strip())

@@ -16,14 +16,16 @@ from tondo.app.errors import Conflict, NotFound, TondoError, usage
 from tondo.app.models import runs, training
 from tondo.app.models.backfill import plan_backfill
 from tondo.app.models.model_files import latest_sent, project_of, sent_to
-from tondo.app.models.request import RunRequest, new_run_id
+from tondo.app.models.request import RunRequest, keep_request, new_run_id
 from tondo.app.models.request import Search as SearchPlan
+from tondo.app.models.training_quota import refuse_over_quota
 from tondo.app.operations.declaring import Advance, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
-from tondo.app.operations.sent_code import project_in
+from tondo.app.operations.sent_code import project_in, refuse_code
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration, read_span, written
+from tondo.serving.errors import Forbidden
 from tondo.training.tuning.space import read_space
 
 
@@ -62,6 +64,10 @@ class Training(BaseModel):
         str, Field(pattern=r"^([\w][\w.-]{0,200})?$", description="An id for the run.")
     ] = ""
     search: Search | None = None
+    in_job: Annotated[
+        bool,
+        Field(alias="inJob", description="Set by a Ray job that will train in its own process."),
+    ] = False
 
     def for_family(self, family: str, project: Path | None, by: str = "") -> RunRequest:
         """The request for a family's stored name. Raises Usage."""
@@ -124,7 +130,7 @@ def show_run(platform: Platform, run: str) -> Data:
 
 @operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN)
 def train(platform: Platform, who: Identity, request: Training) -> Data:
-    """Starts to train a model, with the code on the platform's machine or that an owner sends."""
+    """Starts to train a model, with the code on the platform's machine or that the caller sends."""
     name = of_caller(platform, who).called("ModelFamily", request.family)
     seen(who, platform, {"family": name})
     with platform.catalog() as catalog:
@@ -137,9 +143,14 @@ def train(platform: Platform, who: Identity, request: Training) -> Data:
                 platform, who, family, request.code, sent_to(platform, run.run_id)
             )
             run = replace(run, project=project)
-        training.start(platform, replace(run, by=who.name))
+        run = replace(run, by=who.name)
+        if request.in_job:
+            refuse_over_quota(platform, run.family, run.run_id)
+            keep_request(platform.home.training / run.run_id, run)
+        else:
+            training.start(platform, run)
     except TondoError:
-        if run.search is None:
+        if request.search is None or not request.search.resume:
             shutil.rmtree(platform.home.training / run.run_id, ignore_errors=True)
         raise
     return {"run": run.run_id}
@@ -162,13 +173,24 @@ def _project_of(
     platform: Platform, who: Identity, family: Resource, sent: str, folder: Path
 ) -> Path:
     """The project folder with a model's code; what was ``sent`` is written into ``folder``."""
+    latest = latest_sent(platform, family.name)
     if sent:
-        return project_in(platform, who, sent, folder, family.project)
+        instead = ""
+        if family.origin or latest:
+            instead = (
+                "To train with the code that the platform already has, run this outside the "
+                f"project's folder: tondo train {family.name}"
+            )
+        return project_in(platform, who, sent, folder, family.project, instead)
     if family.origin:
         return project_of(Path(family.origin))
-    if (latest := latest_sent(platform, family.name)) is not None:
+    if latest is not None:
         return latest
     what = f"the code of {family.name} is not on the platform's machine"
+    try:
+        refuse_code(platform, who, family.project)
+    except Forbidden as refusal:
+        raise NotFound(f"{what}, and you may not send it", refusal.hint) from None
     raise NotFound(what, "Run tondo train in the folder of its project, which sends it.")
 
 

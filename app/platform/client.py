@@ -13,6 +13,7 @@ from tondo.app.control.service import ControlService
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.platform.cluster import NAMESPACE, Cluster, connect
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.submitters import current_submitter
 from tondo.training.gallery import (
     AliasMove,
     Gallery,
@@ -54,8 +55,8 @@ def control(platform: Platform, who: str) -> Iterator[Control]:
 
 
 def whoami() -> str:
-    """Who makes a change, for the record: the caller of the control API, or the current user."""
-    if (identity := caller.get()) is not None:
+    """Who makes a change, for the record: the API's caller, the job's submitter, or the user."""
+    if (identity := caller.get() or current_submitter()) is not None:
         return identity.name
     try:
         return getpass.getuser()

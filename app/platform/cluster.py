@@ -187,5 +187,15 @@ def in_ray_job() -> bool:
 
 def ray_job() -> str:
     """The id of the Ray job that this process is the entry point of; empty if it is none."""
-    about = orjson.loads(os.environ.get("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}"))
-    return str(about.get("metadata", {}).get("job_submission_id", ""))
+    return str(_job_config().get("metadata", {}).get("job_submission_id", ""))
+
+
+def job_variable(name: str) -> str:
+    """An environment variable or, if that is unset, the value that this job was submitted with."""
+    submitted = _job_config().get("runtime_env", {}).get("env_vars", {})
+    return os.environ.get(name) or str(submitted.get(name, ""))
+
+
+def _job_config() -> Mapping[str, Any]:
+    config: dict[str, Any] = orjson.loads(os.environ.get("RAY_JOB_CONFIG_JSON_ENV_VAR", "{}"))
+    return config

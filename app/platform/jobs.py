@@ -14,6 +14,10 @@ _POLL_SECONDS = 0.5
 _CHORE = "chore"
 PROJECT = "project"
 """The field in the metadata of a job that names its project."""
+PARENT = "parent"
+"""The field in the metadata of a training that names the job that started it."""
+RESERVED = frozenset({_CHORE, PARENT, "job_submission_id"})
+"""Fields in the metadata that users may not set."""
 _ENDED = frozenset({"SUCCEEDED", "FAILED", "STOPPED"})
 
 
@@ -62,6 +66,7 @@ def submit(
     metadata: Mapping[str, str],
     niceness: int = 0,
     module: str = "tondo",
+    variables: Mapping[str, str] | None = None,
 ) -> str:
     """Starts a module, by default the command line, as a job; returns its id, which is its name.
 
@@ -77,7 +82,7 @@ def submit(
             entrypoint=command,
             submission_id=name,
             metadata=dict(metadata) | ({_CHORE: "yes"} if niceness else {}),
-            runtime_env={"env_vars": cluster.job_environment},
+            runtime_env={"env_vars": {**cluster.job_environment, **(variables or {})}},
         )
     return submitted
 
@@ -133,8 +138,13 @@ def running_jobs(cluster: Cluster) -> tuple[str, ...]:
 
 def open_jobs(cluster: Cluster) -> Mapping[str, str]:
     """The submitted jobs that have not ended: their ids with their projects, if they name one."""
+    return {job: about.get(PROJECT, "") for job, about in open_metadata(cluster).items()}
+
+
+def open_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
+    """The metadata of each submitted job that has not ended, by its id."""
     jobs = [job for job in _listed(cluster) if job.status.value not in _ENDED]
-    return {str(job.submission_id): (job.metadata or {}).get(PROJECT, "") for job in jobs}
+    return {str(job.submission_id): job.metadata or {} for job in jobs if job.submission_id}
 
 
 def stop_chores(cluster: Cluster) -> None:

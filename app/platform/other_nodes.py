@@ -33,9 +33,14 @@ _PRESENT = 0.001
 _log = logging.getLogger("tondo.nodes")
 
 
+def job_secret_file(home: Home) -> Path:
+    """The secret with which jobs on any node authenticate to the control API, mode 0600."""
+    return home.run / "job-secret"
+
+
 def _published(home: Home) -> dict[str, Path]:
     """The files that other nodes read, by their names in Ray."""
-    files = (home.cluster, home.keys, home.serving_state)
+    files = (home.cluster, home.keys, home.serving_state, job_secret_file(home))
     return {file.relative_to(home.root).as_posix(): file for file in files}
 
 

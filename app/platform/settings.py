@@ -39,6 +39,8 @@ URL_VARIABLE = "TONDO_URL"
 KEY_VARIABLE = "TONDO_API_KEY"
 PROJECT_VARIABLE = "TONDO_PROJECT"
 """Names the project that commands work for, wherever they run."""
+SUBMITTER_VARIABLE = "TONDO_SUBMITTER"
+"""Set by the platform in a job, to say whom the job acts for."""
 _NOT_SETTINGS = frozenset(
     {
         CONFIG_VARIABLE,
@@ -47,6 +49,7 @@ _NOT_SETTINGS = frozenset(
         URL_VARIABLE,
         KEY_VARIABLE,
         PROJECT_VARIABLE,
+        SUBMITTER_VARIABLE,
     }
 )
 
@@ -342,7 +345,7 @@ class OnlineSettings(_Group):
 class TrainingSettings(_Group):
     """Training runs. The prices are in any currency, 0 if they are not known."""
 
-    sent_code: Annotated[Literal["on", "off"], BeforeValidator(_switch)]
+    sent_code: Annotated[Literal["on", "developers", "off"], BeforeValidator(_switch)]
     variables: Annotated[str, BeforeValidator(_comma_separated)]
     max_loss: Annotated[float, Field(ge=0)]
     cache_bytes: Annotated[int, Field(ge=0)]

@@ -18,9 +18,10 @@ from tondo.app.access.private_urls import is_private
 from tondo.app.control.definitions import views_in
 from tondo.app.control.names import lent_views
 from tondo.app.control.resources import read_document
-from tondo.app.errors import BadInput, NotFound, Unavailable
+from tondo.app.errors import BadInput, NotFound, Unavailable, Usage
 from tondo.app.models.request import job_of
 from tondo.app.operations.declaring import Operation, Page
+from tondo.app.platform.submitters import current_submitter
 from tondo.app.projects.here import project_here
 from tondo.app.projects.loading import model_files
 from tondo.app.projects.sending import packed
@@ -30,6 +31,7 @@ from tondo.app.surface.installation import Installation
 from tondo.app.surface.progress import Advance, no_progress, progress
 from tondo.app.surface.results import Result
 from tondo.features.offline.outputs import check_output
+from tondo.features.reading.files import data_files, folder_columns
 
 if TYPE_CHECKING:
     from tondo.features.definitions import FeatureView
@@ -44,9 +46,20 @@ _BEGINS_S = 600.0
 def connect(url: str, key: str = "") -> Remote:
     """Opens the installation at an address such as ``https://tondo.example.com``.
 
-    Without an API ``key``, you are who ``tondo login`` has signed in.
+    Without an API ``key``, you are who ``tondo login`` has signed in. In a job, you are whoever
+    submitted it, and another platform needs a key.
     """
-    return Remote(url, key)
+    submitter = None if key else current_submitter()
+    if submitter is None:
+        return Remote(url, key)
+    if not submitter.is_at(url):  # the sign-ins on this machine are not the submitter's
+        what = f"a job needs an API key for {url}"
+        raise Usage(
+            what, "Pass one. For the job's own platform, use tondo.open() without TONDO_URL."
+        )
+    from tondo.app.surface.in_job import JobStore
+
+    return JobStore(submitter)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +80,17 @@ class RemoteChange:
         position = self.planned["position"] if planned_at is None else planned_at
         about = {"plannedAt": position, "reason": reason}
         return Result(self.remote.ask("POST", "/apply", {**self.wanted, **about}))
+
+
+def _files(path: Path) -> list[Path]:
+    """The data files in a folder, or the path itself. Raises BadInput for a partitioned folder."""
+    if not path.is_dir():
+        return [path]
+    files = data_files([path])
+    if any(folder_columns(file.path) for file in files):
+        what = f"{path} has key=value folders, whose columns cannot be sent"
+        raise BadInput(what, "Write these columns into the files, or pass a table from Python.")
+    return [file.path for file in files]
 
 
 class Remote(Installation):
@@ -119,7 +143,7 @@ class Remote(Installation):
             code = {} if folder is None else {"code": stack.enter_context(packed(Path(folder)))}
             places = stack.enter_context(files_in(operation, {**files, **code}, Path(gettempdir())))
             yield {
-                name: [self._connection.send(Path(path)) for path in paths]
+                name: [self._connection.send(file) for path in paths for file in _files(Path(path))]
                 if isinstance(paths, list)
                 else self._connection.send(Path(paths))
                 for name, paths in places.items()
@@ -183,7 +207,7 @@ class Remote(Installation):
             except NotFound:  # the run is on record once its job has started
                 if monotonic() >= latest:
                     what = f"{run} did not begin within {_BEGINS_S:g} s"
-                    hint = f"On the platform's machine, run: ray job logs {job_of(run)}"
+                    hint = f"Read its log with Ray's client: ray job logs {job_of(run)}"
                     raise Unavailable(what, hint) from None
             sleep(_POLL_S)
 

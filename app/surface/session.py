@@ -13,6 +13,7 @@ from tondo.app.errors import Usage
 
 if TYPE_CHECKING:
     from tondo.app.platform.compose import Platform
+    from tondo.app.platform.submitters import Submitter
     from tondo.app.surface.python_api import Store
     from tondo.app.surface.remote import Remote
     from tondo.features.library import Library
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class _Session:
+    command: str
     config: Path | None = None
     platform: Platform | None = None
 
@@ -28,11 +30,11 @@ _current: ContextVar[_Session] = ContextVar("tondo_session")
 
 
 @contextmanager
-def new_session() -> Iterator[None]:
-    """One run of the command line, which opens the installation at most once."""
+def new_session(command: str = "this command") -> Iterator[None]:
+    """One run of a command, which opens the installation at most once."""
     from tondo.app.surface.results import has_notes
 
-    token, noted = _current.set(_Session()), has_notes.set(True)
+    token, noted = _current.set(_Session(command)), has_notes.set(True)
     try:
         yield
     finally:
@@ -46,15 +48,24 @@ def use_config(config: Path | None) -> None:
 
 
 def platform() -> Platform:
-    """The installation that this command works with, opened once."""
+    """The installation that this command works with, opened once.
+
+    This is direct access, so it raises Forbidden in the job of anybody but an operator.
+    """
     from tondo.app.platform.compose import open_platform
     from tondo.app.platform.settings import URL_VARIABLE, elsewhere
     from tondo.app.projects.here import project_here
 
+    session = _current.get()
+    if (submitter := _submitter()) is not None:
+        from tondo.app.surface.in_job import local_platform
+
+        if session.platform is None:
+            session.platform = local_platform(submitter, session.command, session.config)
+        return session.platform
     if (place := elsewhere()) is not None:
         what = f"this command cannot be used over the control API of {place[0]}"
         raise Usage(what, f"Run it on the platform's machine, or unset {URL_VARIABLE}.")
-    session = _current.get()
     if session.platform is None:
         session.platform = replace(open_platform(session.config), project=project_here())
     return session.platform
@@ -64,6 +75,11 @@ def here() -> Store | Remote:
     """The installation that this command works with, which may be elsewhere."""
     from tondo.app.platform.settings import elsewhere
 
+    if (submitter := _submitter()) is not None:
+        from tondo.app.surface.in_job import JobStore, OperatorStore, is_operator
+
+        is_direct = is_operator(submitter)
+        return OperatorStore(submitter, platform()) if is_direct else JobStore(submitter)
     if (place := elsewhere()) is not None:
         from tondo.app.surface.remote import connect
 
@@ -71,6 +87,26 @@ def here() -> Store | Remote:
     from tondo.app.surface.python_api import Store
 
     return Store(platform())
+
+
+def refuse_in_job() -> None:
+    """Raises Forbidden in a team's job, for commands that change files of the platform's user."""
+    from tondo.app.platform.submitters import current_submitter
+
+    if (submitter := current_submitter()) is not None:
+        from tondo.app.surface.in_job import is_operator, refuse
+
+        if not is_operator(submitter):
+            refuse(submitter, _current.get().command)
+
+
+def _submitter() -> Submitter | None:
+    """Whom this job acts for, unless ``TONDO_URL`` names another platform than its own."""
+    from tondo.app.platform.settings import elsewhere
+    from tondo.app.platform.submitters import current_submitter
+
+    submitter, place = current_submitter(), elsewhere()
+    return submitter if submitter and (place is None or submitter.is_at(place[0])) else None
 
 
 def library(project: Path | None) -> Library:

@@ -10,6 +10,7 @@ import typer
 
 from tondo.app.errors import usage
 from tondo.app.surface.output import note, say
+from tondo.app.surface.session import refuse_in_job
 
 
 def login(
@@ -29,6 +30,7 @@ def login(
     from tondo.app.access.login import address, sign_in
     from tondo.app.access.private_urls import is_private
 
+    refuse_in_job()
     with usage():
         url = address(url)
     if not is_private(url):
@@ -45,6 +47,7 @@ def logout(
     """Sign out of a platform, or of all."""
     from tondo.app.access.login import sign_out, signed_in
 
+    refuse_in_job()
     urls = signed_in() if url is None else [url]
     for each in urls:
         with usage():

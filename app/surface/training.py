@@ -104,9 +104,10 @@ def run_training(
 ) -> Result:
     """Runs a training and shows its progress. Ctrl-C cancels it."""
     from tondo.app.platform.cluster import in_ray_job
+    from tondo.app.surface.remote import Remote
 
     if is_local is None:
-        is_local = in_ray_job()
+        is_local = in_ray_job() and not isinstance(here(), Remote)
         if not is_local and (why := here()._why_here(model, request, project)):
             is_local = True
             note(f"training in this process, as {why} (--job trains on the cluster)")

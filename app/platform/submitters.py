@@ -1,0 +1,185 @@
+"""Whom a job acts for, and how its processes prove that to the control API.
+
+A job gets a signed description of its submitter in an environment variable, which its subprocesses
+and Ray tasks inherit. The value is not a credential, so Ray may show it: the control API also wants
+a second signature, which only processes that can read the platform's home can compute.
+
+This prevents mistakes, not attacks. A job runs as the platform's user, and can read all its files.
+"""
+
+from __future__ import annotations
+
+import hmac
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from secrets import token_hex
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+import orjson
+
+from tondo.app.access.keys import locked, write_private
+from tondo.app.access.private_urls import LOOPBACK
+from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role, caller
+from tondo.app.errors import SettingsError, Unavailable
+from tondo.app.platform.cluster import job_variable, ray_job
+from tondo.app.platform.home import Home
+from tondo.app.platform.other_nodes import bring_near, job_secret_file
+from tondo.app.platform.settings import SUBMITTER_VARIABLE
+from tondo.serving.errors import Unauthorized
+
+if TYPE_CHECKING:
+    from tondo.app.platform.compose import Platform
+
+TOKEN_PREFIX = "tondo-job."
+"""How the bearer token of a job begins."""
+AUTOMATIONS = ("Schedule/", "Rule/")
+"""How the names of resources that start trainings begin."""
+_SEAL, _PROOF = "seal", "proof"
+
+
+@dataclass(frozen=True, slots=True)
+class Delegate(Identity):
+    """A caller with what its jobs need to act for it later.
+
+    ``groups`` are a person's groups at the identity provider. ``job`` is the Ray job that makes the
+    call, if one does.
+    """
+
+    groups: tuple[str, ...] = ()
+    job: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Submitter:
+    """The key, person, schedule or rule that a job acts for. Roles are looked up at each use.
+
+    ``key_created_at`` tells a key from a later one with the same name. ``url`` is the control API's
+    address inside the cluster, and ``host`` the one that the submitter used, if it is known.
+    """
+
+    name: str
+    home: str
+    url: str
+    job: str = ""
+    project: str = ""
+    was_operator: bool = False
+    key_created_at: int | None = None
+    groups: tuple[str, ...] = ()
+    host: str = ""
+
+    def is_at(self, url: str) -> bool:
+        """Whether an address is that of the platform that runs the job."""
+        with suppress(ValueError):
+            theirs, ours = urlsplit(url), urlsplit(self.url)
+            is_near = theirs.hostname in (*LOOPBACK, ours.hostname) and theirs.port == ours.port
+            return is_near or bool(self.host and theirs.netloc == self.host)
+        return False
+
+
+def current_submitter() -> Submitter | None:
+    """Whom this process acts for; None unless it is part of a job that has a submitter."""
+    sealed = job_variable(SUBMITTER_VARIABLE)
+    return _decode(sealed.partition(".")[0]) if sealed else None
+
+
+def current_job() -> str:
+    """The Ray job that this process or this API call belongs to; empty if there is none."""
+    who = caller.get()
+    if isinstance(who, Delegate):
+        return who.job
+    submitter = current_submitter()
+    return submitter.job if submitter else ray_job()
+
+
+def submitter_for(platform: Platform, who: Identity | None, project: str) -> Submitter | None:
+    """The submitter of work that ``who`` starts, by default whoever this process acts for.
+
+    None for a user of the platform's own machine, and while access control is off. Raises
+    Unauthorized if the caller's key has just been revoked.
+    """
+    inherited = current_submitter()
+    if who is None or not who.name:
+        return inherited and replace(inherited, project=project)
+    if platform.settings.http.auth == "off":
+        return None
+    # The caller of a background worker has only a name and roles, and its environment the rest.
+    origin = who if isinstance(who, Delegate) else inherited
+    origin = origin if origin and origin.name == who.name else None
+    created_at = None
+    if who.name.startswith(KEY):
+        times = {key.identity.name: key.created_at for key in platform.keys().list()}
+        if (created_at := times.get(who.name)) is None:
+            raise Unauthorized(f"{who.name} was revoked or has expired", "Use a valid key.")
+    cluster, http = platform.cluster(), platform.settings.http
+    return Submitter(
+        name=who.name,
+        home=str(platform.home.root),
+        url=cluster.http if cluster else f"http://{http.host}:{http.port}",
+        job=origin.job if origin else "",
+        project=project,
+        was_operator=who.may(Role.OPERATOR, EVERYWHERE),
+        key_created_at=created_at,
+        groups=origin.groups if origin else (),
+    )
+
+
+def variables_for(submitter: Submitter | None) -> dict[str, str]:
+    """The environment variables with which a process acts for a submitter."""
+    if submitter is None:
+        return {}
+    file = job_secret_file(Home(Path(submitter.home)))
+    if not file.exists():
+        with locked(file.with_suffix(".lock")):
+            if not file.exists():
+                write_private(file, token_hex(32))
+    payload = urlsafe_b64encode(orjson.dumps(asdict(submitter))).decode()
+    return {SUBMITTER_VARIABLE: f"{payload}.{_sign(file.read_bytes(), _SEAL, payload)}"}
+
+
+def inherited_variables() -> dict[str, str]:
+    """The variables that pass this process's submitter on to one that would not inherit them."""
+    sealed = job_variable(SUBMITTER_VARIABLE)
+    return {SUBMITTER_VARIABLE: sealed} if sealed else {}
+
+
+def job_token() -> str:
+    """The bearer token of this process's job. Raises Unavailable on a node without the secret."""
+    sealed = job_variable(SUBMITTER_VARIABLE)
+    home = Home(Path(_decode(sealed.partition(".")[0]).home))
+    if not job_secret_file(home).exists():
+        bring_near(home)
+    try:
+        secret = job_secret_file(home).read_bytes()
+    except FileNotFoundError:
+        what = "this node doesn't have the platform's files, so the job cannot authenticate here"
+        raise Unavailable(what, "Call tondo.open() in the task first, or use the driver.") from None
+    return f"{TOKEN_PREFIX}{sealed}.{_sign(secret, _PROOF, sealed)}"
+
+
+def verify_token(home: Home, token: str) -> Submitter:
+    """The submitter in a job's bearer token. Raises Unauthorized if it is not genuine."""
+    sealed, _, proof = token.removeprefix(TOKEN_PREFIX).rpartition(".")
+    payload, _, seal = sealed.partition(".")
+    with suppress(FileNotFoundError):
+        secret = job_secret_file(home).read_bytes()
+        expected = f"{_sign(secret, _SEAL, payload)}.{_sign(secret, _PROOF, sealed)}"
+        if hmac.compare_digest(f"{seal}.{proof}".encode(), expected.encode()):
+            return _decode(payload)
+    hint = f"Submit the job again, and don't change {SUBMITTER_VARIABLE} in it."
+    raise Unauthorized("the job's credentials are not valid", hint)
+
+
+def _sign(secret: bytes, purpose: str, text: str) -> str:
+    return hmac.new(secret, f"{purpose}:{text}".encode(), "sha256").hexdigest()
+
+
+def _decode(payload: str) -> Submitter:
+    try:
+        data = orjson.loads(urlsafe_b64decode(payload))
+        return Submitter(**{**data, "groups": tuple(data["groups"])})
+    except (ValueError, TypeError, KeyError):
+        what = f"the environment variable {SUBMITTER_VARIABLE} is not valid"
+        raise SettingsError(what, "Don't set it: the platform sets it for each job.") from None

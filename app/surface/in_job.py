@@ -1,0 +1,171 @@
+"""The installation as seen from inside a job, which acts as whoever submitted it.
+
+Jobs of operators keep direct access. All others go through the control API, so they get its
+permission checks and audit log, including those of operations that are added later.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NoReturn, cast
+
+from tondo.app.access.roles import EVERYWHERE, Role
+from tondo.app.control.names import STORED
+from tondo.app.errors import Usage
+from tondo.app.platform.change_record import on_record
+from tondo.app.platform.cluster import in_ray_job
+from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.platform.home import Home
+from tondo.app.platform.submitters import Submitter, job_token
+from tondo.app.projects.here import project_here
+from tondo.app.projects.loading import model_files
+from tondo.app.surface.progress import Advance, no_progress
+from tondo.app.surface.python_api import Store
+from tondo.app.surface.remote import Remote
+from tondo.app.surface.results import Result
+from tondo.serving.errors import Forbidden
+
+if TYPE_CHECKING:
+    from tondo.features.offline.training_set import TrainingSet
+
+
+def open_in_job(submitter: Submitter, home: Path | None, config: Path | None) -> Store:
+    """What ``tondo.open()`` returns in a job. Raises Forbidden for another installation."""
+    if is_operator(submitter):
+        return OperatorStore(submitter, local_platform(submitter, "tondo.open()", config, home))
+    if home is not None and os.path.realpath(home) != os.path.realpath(submitter.home):
+        refuse(submitter, "tondo.open() with another home")
+    return cast(Store, JobStore(submitter))  # it has the same methods
+
+
+def local_platform(
+    submitter: Submitter, command: str, config: Path | None = None, home: Path | None = None
+) -> Platform:
+    """Direct access to the platform's files and processes. Raises Forbidden for non-operators."""
+    if not is_operator(submitter):
+        refuse(submitter, command)
+    return replace(open_platform(config, home), project=project_here() or submitter.project)
+
+
+def is_operator(submitter: Submitter) -> bool:
+    """Whether an operator's job still has that role. Raises Unauthorized if its key is revoked."""
+    if not submitter.was_operator:
+        return False
+    from tondo.app.api.callers import Callers
+
+    return Callers(_own_platform(submitter)).by_job(job_token()).may(Role.OPERATOR, EVERYWHERE)
+
+
+def refuse(submitter: Submitter, command: str) -> NoReturn:
+    """Records and raises the refusal of something that only an operator's job may do."""
+    error = Forbidden(
+        f"{command} needs the operator role, and this job acts as {submitter.name}",
+        "Ask an operator to do this.",
+    )
+    if not _has_home(submitter):
+        raise error
+    with on_record(_own_platform(submitter), "Job", submitter.job or "training", "run", command):
+        raise error
+
+
+def _own_platform(submitter: Submitter) -> Platform:
+    return replace(open_platform(home=Path(submitter.home)), project=STORED)
+
+
+def _has_home(submitter: Submitter) -> bool:
+    """Whether this node has the whole home, and not just copies of a few files."""
+    home = Home(Path(submitter.home))
+    return home.root.exists() and not home.copied.exists()
+
+
+class OperatorStore(Store):
+    """Direct access for an operator's job, which ends when the operator loses the role."""
+
+    def __init__(self, submitter: Submitter, platform: Platform) -> None:
+        self._submitter = submitter
+        super().__init__(platform)
+
+    @property
+    def _platform(self) -> Platform:
+        if not is_operator(self._submitter):
+            refuse(self._submitter, "direct access to the platform")
+        return self._opened
+
+    @_platform.setter
+    def _platform(self, platform: Platform) -> None:
+        self._opened = platform
+
+    def with_stored_names(self) -> Store:
+        """The same installation for names as they are stored, whichever project one works in."""
+        return OperatorStore(self._submitter, replace(self._platform, project=STORED))
+
+
+class JobStore(Remote):
+    """The platform that runs this job, through its control API and as the job's submitter."""
+
+    def __init__(self, submitter: Submitter, project: str = "") -> None:
+        super().__init__(submitter.url)
+        project = project or project_here() or submitter.project
+        self._submitter = submitter
+        self._connection = replace(self._connection, key=job_token(), project=project)
+
+    def __repr__(self) -> str:
+        return f"tondo.open() as {self._submitter.name}"
+
+    def with_stored_names(self) -> JobStore:
+        """The same installation for names as they are stored, whichever project one works in."""
+        return JobStore(self._submitter, STORED)
+
+    def up(self) -> None:
+        """Raises Forbidden: only operators start the platform."""
+        refuse(self._submitter, "tondo up")
+
+    def restart(self) -> None:
+        """Raises Forbidden: only operators restart the platform."""
+        refuse(self._submitter, "tondo restart")
+
+    def down(self) -> None:
+        """Raises Forbidden: only operators stop the platform."""
+        refuse(self._submitter, "tondo down")
+
+    def create_set(self, rows: Any, features: Any, **options: Any) -> TrainingSet:
+        """Joins rows into a stored training set, as ``make_set`` does, and opens it."""
+        from tondo.app.store.retrieval import find_set
+
+        self._check_home("open a training set", "Use make_set(), or join() for the rows.")
+        id = self.make_set(rows, features, **options)["id"]
+        return find_set(_own_platform(self._submitter), id)
+
+    def _code_to_send(self, model: str, project: Path | None) -> Path | None:
+        """The job's working directory comes before the code that the platform has."""
+        return project or (Path.cwd() if model_files(Path.cwd()) else None)
+
+    def _why_here(
+        self, model: str, request: Mapping[str, Any], project: str | Path | None = None
+    ) -> str:
+        """A job's driver trains in its own process, which has the job's packages and variables."""
+        return "it is a Ray job" if in_ray_job() and _has_home(self._submitter) else ""
+
+    def _train_here(
+        self,
+        model: str,
+        request: Mapping[str, Any],
+        project: str | Path | None = None,
+        advance: Advance = no_progress,
+    ) -> Result:
+        """Trains in this process, once the control API has accepted the request."""
+        from tondo.app.models.request import kept_request
+        from tondo.app.models.training import run_here
+
+        self._check_home("train", "Train in a separate job: pass --job, or local=False.")
+        run = self.start_training(model, {**request, "inJob": True}, project)
+        platform = _own_platform(self._submitter)
+        run_here(platform, kept_request(platform.home.training / run), advance)
+        return self._ended(self.run(run))
+
+    def _check_home(self, action: str, hint: str) -> None:
+        if not _has_home(self._submitter):
+            raise Usage(f"this node doesn't have the platform's data, so it cannot {action}", hint)
