@@ -12,6 +12,8 @@ import pytest
 from tests.learnable_flights import START, flights_library
 from tests.made_packages import FAMILY, store
 from tests.unit.conftest import create_table, times
+from tondo.app.control.catalog import Put
+from tondo.app.control.resources import make
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.lifecycle.replica import Loader
 from tondo.app.models.batch_predictions import predict_rows
@@ -113,6 +115,20 @@ def test_a_batch_reads_and_writes_the_lake_once(platform: Platform, version: Mod
     with pytest.raises(Conflict, match="run-1 already"):
         predicted(platform, version, "lake.asked", "lake.answers")
     assert lake.scan("lake.answers").num_rows == 5
+
+
+@pytest.mark.parametrize("version", [CLASSES], indirect=True)
+def test_predictions_in_the_lake_count_towards_the_quota(
+    platform: Platform, version: ModelVersion
+) -> None:
+    """A batch that does not fit leaves no table."""
+    create_table(platform.lake(), "lake.asked", spine())
+    with platform.catalog_writer("a test") as catalog:
+        catalog.write([Put(make("Quota", "teams", {"given": "*", "rows_per_day": 9}), 0)])
+    predicted(platform, version, "lake.asked", "lake.answers")
+    with pytest.raises(Conflict, match="received 5 of 9 rows"):
+        predicted(platform, version, "lake.asked", "lake.more")
+    assert "lake.more" not in platform.lake().tables()
 
 
 @pytest.mark.parametrize("version", [CLASSES], indirect=True)
