@@ -116,4 +116,4 @@ def _listed(names: str) -> set[str]:
     return {name.strip() for name in names.split(",") if name.strip()}
 
 
-_HINT = "Send Authorization: Bearer <key>. You can make a key with tondo keys create NAME --role."
+_HINT = "Send Authorization: Bearer <key>. An owner of your project can give you one."

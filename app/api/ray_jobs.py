@@ -216,7 +216,7 @@ def _found(platform: Platform, who: Identity, name: str) -> tuple[Data, str]:
         home = _home(job, families_in(platform))
         if who.may(Role.VIEWER, home):
             return job, home
-    raise NotFound(f"there is no job {name} that you may see", "List them: ray job list")
+    raise NotFound(f'Job "{name}" not found', "List them: ray job list")
 
 
 def _home(job: Data, families: Mapping[str, str]) -> str:

@@ -21,6 +21,7 @@ from tondo.app.models.request import family_of, job_of
 from tondo.app.models.training_slots import Slot, admission_lock, held_slots, holding
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.data_usage import usage_under
 from tondo.app.platform.submitters import current_job, current_submitter
 from tondo.features.durations import HOUR, SECOND
 
@@ -109,9 +110,11 @@ def with_usage(platform: Platform, quota: Stored) -> Stored:
     with platform.catalog() as catalog:
         usage = _used(platform, catalog, _homes(catalog))
         deployments = deployments_of(stored.resource for stored in catalog.list("Deployment"))
+    data = usage_under(platform, quota.resource)
     rows = [
         {"project": project, "deployments": deployments[project], **usage[project].data()}
-        for project in sorted({*usage, *deployments})
+        | data.get(project, {})
+        for project in sorted({*usage, *deployments, *data})
         if fnmatchcase(project, quota.resource.spec["given"])
     ]
     return replace(quota, status=Status(quota.generation, detail={"used": rows}))

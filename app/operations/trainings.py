@@ -21,6 +21,7 @@ from tondo.app.models.request import Search as SearchPlan
 from tondo.app.models.training_quota import refuse_over_quota
 from tondo.app.operations.declaring import Advance, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
+from tondo.app.operations.run_ids import own_run_id
 from tondo.app.operations.sent_code import project_in, refuse_code
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.compose import Platform
@@ -136,7 +137,8 @@ def train(platform: Platform, who: Identity, request: Training) -> Data:
     with platform.catalog() as catalog:
         family = catalog.get("ModelFamily", name).resource
     refuse_without(who, Role.OWNER if request.promote else Role.DEVELOPER, family.project)
-    run = request_of(platform, request, name)
+    run_id = own_run_id(platform, who, name, request.run)
+    run = request_of(platform, request.model_copy(update={"run": run_id}), name)
     try:
         if run.project is None:
             project = _project_of(
