@@ -148,4 +148,4 @@ def test_no_operation_changes_anything_without_a_record() -> None:
     """A new one has to say how the audit learns of it."""
     changing = {tool.operation for tool in TOOLS.values() if tool.operation.changes}
     silent = {operation.name for operation in changing if not operation.is_always_recorded}
-    assert silent - {"test_alerts"} == SELF_RECORDING
+    assert silent == SELF_RECORDING
