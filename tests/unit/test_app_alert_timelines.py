@@ -24,8 +24,8 @@ from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.testing import ManualClock
 
 SOURCE = Source(
-    "orders", table="lake.orders", stream="orders", event_time="at", available_at="at",
-    schema={"k": str, "at": "time"},
+    "orders", table="lake.orders", stream="orders", event_time="at", available_at="known",
+    schema={"k": str, "at": "time", "known": "time"},
 )  # fmt: skip
 PARTS = {"store": "store", "door": "door", "disk": "disk", "replicas": "predictors"}
 ON_SOURCE = ("stale", "data", "stream")
