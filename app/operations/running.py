@@ -97,9 +97,11 @@ def slo(platform: Platform, who: Identity, project: str = "") -> list[Data]:
 
 
 @operation("GET", "/rollouts/{deployment}", Role.VIEWER)
-def rollout(platform: Platform, deployment: str) -> Data:
+def rollout(platform: Platform, who: Identity, deployment: str) -> Data:
     """The stages of a rollout, and what the latest one has found."""
-    return rollout_of(platform, deployment)
+    state = rollout_of(platform, deployment)
+    project = homes_in(platform)(f"Deployment/{deployment}")
+    return {**state, "hint": hint_for(who, state["hint"], project)}
 
 
 @operation("POST", "/rollouts/{deployment}", Role.OWNER)
