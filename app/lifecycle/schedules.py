@@ -33,6 +33,7 @@ from tondo.app.control.schedules import (
 )
 from tondo.app.control.specs import ScheduleSpec
 from tondo.app.errors import TondoError
+from tondo.app.models.model_files import project_of
 from tondo.app.models.request import RunRequest, job_of, new_run_id
 from tondo.app.models.training_quota import TrainingQuotas
 from tondo.app.platform.compose import Platform
@@ -137,11 +138,11 @@ class Schedules:
     def _start(self, schedule: Stored, spec: ScheduleSpec, run: Stored) -> None:
         name = run.resource.name
         try:
-            model = Path(self.catalog.get("ModelFamily", spec.family).resource.origin)
+            origin = self.catalog.get("ModelFamily", spec.family).resource.origin
             request = RunRequest(
                 spec.family,
                 {key: str(value) for key, value in spec.settings.items()},
-                project=model.parents[2],
+                project=project_of(Path(origin)) if origin else None,  # else it was sent
                 promote=spec.promote,
                 run_id=name,
                 why=run.resource.spec["why"],
