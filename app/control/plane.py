@@ -99,7 +99,7 @@ class ControlPlane:
 
     ``state_file`` holds the state pushed last, which new replicas and the next plane read.
     ``caches`` is the number of feature-cache actors. If packages are ``fetched``, replicas get them
-    by their digest, and not from a path.
+    by their digest, and not from a path. ``report`` gets the error of each step, or None.
     """
 
     catalog: Catalog
@@ -119,6 +119,7 @@ class ControlPlane:
     gate: Gate = lambda service, within: Verdict()
     spent: Spent = lambda model, availability: False
     own: OwnReplicas = field(default_factory=MemoryOwn)
+    report: Callable[[Exception | None], None] = lambda error: None
 
     def __post_init__(self) -> None:
         self._service = ControlService(self.catalog, self.gallery, self.sizes)
@@ -156,6 +157,11 @@ class ControlPlane:
                     raise failures[0]
                 if not actions and not has_changed:
                     break
+        except Exception as error:
+            self.report(error)
+            raise
+        else:
+            self.report(None)
         finally:
             done.update(self.chores())
         return done

@@ -56,7 +56,7 @@ class Chores:
         self._clock = clock
         self._chores = chores
         self._due = {name: clock.now() + every // 4 for name, (every, _) in chores.items() if every}
-        self._report = report
+        self.report = report
         self._failures = Counter[str]()
         for name in chores.keys() - self._due.keys():
             report(name, None)  # it may have been failing before it was switched off
@@ -76,10 +76,10 @@ class Chores:
                 _log.warning("%s did not start: %s", name, error)
                 self._due[name] = now + backoff(self._failures[name], _RETRY, every)
                 self._failures[name] += 1
-                self._report(name, error)
+                self.report(name, error)
             else:
                 del self._failures[name]
-                self._report(name, None)
+                self.report(name, None)
         return started
 
 

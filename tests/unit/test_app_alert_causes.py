@@ -165,6 +165,7 @@ def test_a_load_timeout_is_retried_under_one_alert(steady: AlertBench, monkeypat
         assert steady.tick() == {}
         for _ in range(4):
             assert "will be retried" in steady.tick(2 * MINUTE)["rollout"].text
+    steady.tick()
     assert (steady.tick(15 * MINUTE), steady.served) == ({}, {2})
     assert len(steady.recorded()) == 1
 
@@ -241,6 +242,19 @@ def test_a_failing_chore_alerts_across_restarts(bench: AlertBench) -> None:
     assert bench.tick(DAY).keys() == {"check"}
     chores()
     assert bench.tick() == {}
+
+
+def test_a_control_loop_that_keeps_failing_alerts(steady: AlertBench, monkeypatch: Any) -> None:
+    """The statuses of deployments are then out of date, however good they look."""
+    steady.plane.report = lambda error: steady.alerting.note_chore("Reconcile", error)
+    with monkeypatch.context() as broken:
+        broken.setattr(steady.world, "actors", lambda: 1 / 0)
+        for _ in range(3):
+            with pytest.raises(ZeroDivisionError):
+                steady.tick(MINUTE)
+    steady.alerting()
+    assert [(alert.kind, alert.ended) for alert in steady.recorded()] == [("check", None)]
+    assert steady.tick() == {}
 
 
 def test_a_monitor_whose_job_dies_is_retried_and_alerts(bench: AlertBench) -> None:
