@@ -25,7 +25,7 @@ from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.outages import PARTS, Stopped, part_findings, stream_findings, streams_in
 from tondo.app.control.runs import OPEN
 from tondo.app.control.service_levels import RECENT, WINDOW
-from tondo.app.lifecycle.alert_delivery import Delivery, alert_data
+from tondo.app.lifecycle.alert_delivery import Delivery, alert_data, delivery_states
 from tondo.app.lifecycle.background_check import BackgroundCheck, Timing, refresh
 from tondo.app.lifecycle.check_ledger import CheckLedger
 from tondo.app.lifecycle.data_alerts import skew_alerts, stale_alerts
@@ -176,25 +176,16 @@ def _as_alert(noted: Noted) -> Alert:
 def list_alerts(platform: Platform) -> list[dict[str, Any]]:
     """The alerts of the last 30 days, latest first, with the state of their delivery."""
     alerts, silenced = AlertBook(platform.home.alerts).read(platform.clock.now())
+    states = delivery_states(platform, alerts, silenced)
     return [
         {
             **alert_data(alert),
             "text": alert.text,
             "ended": None if alert.ended is None else written(alert.ended),
-            "delivery": _delivery(alert, silenced),
+            "delivery": states[alert.id],
         }
         for alert in alerts
     ]
-
-
-def _delivery(alert: Noted, silenced: Mapping[str, Silence]) -> str:
-    if alert.due is None:
-        return "delivered" if alert.is_delivered else "not delivered"
-    silence = silenced.get(alert.resource)
-    if silence is not None:
-        why = f": {silence.reason}" if silence.reason else ""
-        return f"silenced by {silence.actor} until {written(silence.until)}{why}"
-    return f"to be repeated: {alert.problem}" if alert.problem else "waiting"
 
 
 def silence_alerts(platform: Platform, resource: str, length: int, reason: str) -> str:
