@@ -1,0 +1,288 @@
+"""One request for each changing operation, as arguments, as Python and as a command."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from tests.two_teams import PROMPT, TEAM, Target, resource
+from tondo.app.operations import data, gateway, lake, models, people, resources, running, trainings
+from tondo.app.operations.declaring import Operation
+from tondo.app.surface.remote import Remote
+
+DONE, FAILED, REFUSED = "done", "failed", "refused"
+ORDERS = """order_id,customer_id,amount,items,ordered_at,returned
+new,c7,9.5,1,2020-01-01T00:00:00Z,false
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A request in the form of each interface. A ``Path`` in the arguments is a file to send.
+
+    ``outcome`` is that for an owner who aims at their own project.
+    """
+
+    operation: Operation
+    arguments: dict[str, Any]
+    python: Callable[[Remote], Any]
+    command: str
+    outcome: str = DONE
+
+
+def changes_of(target: Target, world: Path) -> list[Change]:
+    """All changes, aimed at a project, in an order in which each can succeed.
+
+    They write their files into the current folder.
+    """
+    return [
+        *_data(target),
+        *_models(target, world / "exported.tondo"),
+        *_running(target),
+        *_access(target),
+        *_resources(target),
+    ]
+
+
+def platform_changes() -> list[Change]:
+    """The changes that concern all projects, and so are not for teams."""
+    prune = {"keep": 1, "olderThan": "1s", "dryRun": False}
+    return [
+        Change(data.take_snapshot, {}, Remote.snapshot, "features snapshot", REFUSED),
+        Change(lake.maintain, {"request": {}}, Remote.maintain, "lake maintain", REFUSED),
+        Change(lake.publish, {}, Remote.publish, "lake publish", REFUSED),
+        Change(running.test_alerts, {}, Remote.test_alerts, "alerts test", REFUSED),
+        Change(
+            models.prune_models,
+            {"request": prune},
+            lambda remote: remote.prune_models(keep=1, older_than="1s"),
+            "models prune --keep 1 --older-than 1s --yes",
+            REFUSED,
+        ),
+    ]
+
+
+def _data(target: Target) -> list[Change]:
+    source, view, service = map(target.name, ("orders", "buying", "return_risk"))
+    rows, spine = Path("orders.csv"), Path("spine.csv")
+    rows.write_text(ORDERS)
+    spine.write_text("customer_id,event_time\nc7,2020-01-02T00:00:00Z\n")
+    return [
+        Change(
+            data.ingest,
+            {"source": source, "request": {"rows": [rows]}},
+            lambda remote: remote.ingest(source, rows),
+            f"features ingest {source} {rows}",
+        ),
+        Change(
+            data.materialize,
+            {"view": view, "request": {}},
+            lambda remote: remote.materialize(view),
+            f"features materialize {view}",
+        ),
+        Change(
+            data.compute_statistics,
+            {"view": view, "request": {}},
+            lambda remote: remote.stats(view),
+            f"features stats {view}",
+        ),
+        Change(
+            data.create_set,
+            {"request": {"features": f"{view}:*", "rows": spine}},
+            lambda remote: remote.make_set(spine, f"{view}:*"),
+            f"sets create --features {view}:* --spine {spine}",
+        ),
+        Change(
+            data.check,
+            {"service": service},
+            lambda remote: remote.check(service),
+            f"features check {service}",
+            FAILED,  # nothing was served
+        ),
+    ]
+
+
+def _models(target: Target, exported: Path) -> list[Change]:
+    family, version, schedule = target.family, target.version, target.name("weekly")
+    return [
+        Change(
+            models.label,
+            {"reference": version, "request": {"labels": {"team": "x"}}},
+            lambda remote: remote.label(version, team="x"),
+            f"models label {version} team=x",
+        ),
+        Change(
+            models.promote,
+            {"family": family, "alias": "candidate", "request": {"version": 1}},
+            lambda remote: remote.promote(version, "candidate"),
+            f"models promote {version} --alias candidate",
+        ),
+        Change(
+            models.rebuild,
+            {"reference": version},
+            lambda remote: remote.rebuild(version),
+            f"models rebuild {version}",
+        ),
+        Change(
+            models.compress,
+            {"reference": version, "request": {}},
+            lambda remote: remote.compress(version),
+            f"models compress {version}",
+        ),
+        Change(
+            models.import_model,
+            {"family": family, "request": {"file": exported}},
+            lambda remote: remote.import_model(family, exported),
+            f"models import {family} {exported}",
+        ),
+        Change(
+            trainings.train,
+            {"request": {"family": family}},
+            lambda remote: remote.train(family),
+            f"train {family}",
+        ),
+        Change(
+            trainings.backfill,
+            {"schedule": schedule, "request": {"span": "2024-01-01", "dryRun": False}},
+            lambda remote: remote.backfill(schedule, "2024-01-01"),
+            f"runs backfill {schedule} 2024-01-01 --yes",
+            FAILED,  # the model has fixed periods
+        ),
+        Change(
+            trainings.cancel,
+            {"run": target.run},
+            lambda remote: remote.cancel_run(target.run),
+            f"runs cancel {target.run}",
+        ),
+    ]
+
+
+def _running(target: Target) -> list[Change]:
+    """Without a control loop no rollout or experiment has begun, so orders to them fail."""
+    deployment, experiment = target.name("returns"), target.name("trial")
+    address = f"Deployment/{deployment}"
+    return [
+        Change(
+            running.order_rollout,
+            {"deployment": deployment, "request": {"order": "undo", "reason": "worse"}},
+            lambda remote: remote.rollout(deployment, "undo", reason="worse"),
+            f"rollout undo {deployment} --reason worse",
+            FAILED,
+        ),
+        Change(
+            running.check_rollout,
+            {"deployment": deployment},
+            lambda remote: remote.check_rollout(deployment),
+            f"rollout check {deployment}",
+            FAILED,
+        ),
+        Change(
+            running.adapt_experiment,
+            {"experiment": experiment},
+            lambda remote: remote.adapt(experiment),
+            f"experiment adapt {experiment}",
+            FAILED,
+        ),
+        Change(
+            running.decide_experiment,
+            {"experiment": experiment, "request": {"arm": "new", "reason": "better"}},
+            lambda remote: remote.decide(experiment, "new", "better"),
+            f"experiment decide {experiment} --arm new --reason better",
+            FAILED,
+        ),
+        Change(
+            running.silence,
+            {"request": {"resource": address, "for": "1h"}},
+            lambda remote: remote.silence(address, "1h"),
+            f"alerts silence {address} --for 1h",
+        ),
+    ]
+
+
+def _access(target: Target) -> list[Change]:
+    key, prompt, project = target.key, target.prompt, target.project
+    only = f"models/{target.name('returns')}"
+    Path("prompt.yaml").write_text(yaml.safe_dump(content := {**PROMPT, "model": "large"}))
+    return [
+        Change(
+            people.create_key,
+            {"request": {"name": "client", "only": [only]}},
+            lambda remote: remote.create_key("client", only=[only]),
+            f"keys create client --only {only}",
+        ),
+        Change(
+            people.create_key,
+            {"request": {"name": "ci", "role": "owner", "projects": [project]}},
+            lambda remote: remote.create_key("ci", role="owner", projects=[project]),
+            f"keys create ci --role owner --project {project}",
+        ),
+        Change(
+            people.revoke_key,
+            {"key": key},
+            lambda remote: remote.revoke_key(key),
+            f"keys revoke {key}",
+        ),
+        Change(
+            gateway.create_llm_key,
+            {"request": {"name": "chat", "project": project}},
+            lambda remote: remote.create_llm_key("chat", project=project),
+            f"llm keys create chat --project {project}",
+            REFUSED,
+        ),
+        Change(
+            gateway.revoke_llm_key,
+            {"key": target.operators_key},
+            lambda remote: remote.revoke_llm_key(target.operators_key),
+            f"llm keys revoke {target.operators_key}",
+            REFUSED,
+        ),
+        Change(
+            gateway.add_prompt,
+            {"prompt": prompt, "request": content},
+            lambda remote: remote.add_prompt(prompt, content),
+            f"llm prompts add {prompt} prompt.yaml",
+        ),
+        Change(
+            gateway.promote_prompt,
+            {"prompt": f"{prompt}@1", "request": {"label": "test"}},
+            lambda remote: remote.promote_prompt(f"{prompt}@1", "test"),
+            f"llm prompts promote {prompt}@1 --label test",
+        ),
+    ]
+
+
+def _resources(target: Target) -> list[Change]:
+    monitor = target.name("watch")
+    named = {"kind": "Monitor", "name": monitor}
+    promoting = {"given": target.family, "when": "version", "then": "promote"}
+    return [
+        _apply(resource("Monitor", "extra", target.project, family=target.family)),
+        _apply(resource("Rule", "promoting", TEAM, **promoting)),
+        Change(
+            resources.undo,
+            {**named, "request": {}},
+            lambda remote: remote.undo("Monitor", monitor),
+            f"undo Monitor/{monitor} --yes",
+        ),
+        Change(
+            resources.delete,
+            named,
+            lambda remote: remote.delete("Monitor", monitor),
+            f"delete Monitor/{monitor} --yes",
+        ),
+    ]
+
+
+def _apply(document: dict[str, Any]) -> Change:
+    file = Path(f"{document['metadata']['name']}.yaml")
+    file.write_text(yaml.safe_dump(document))
+    return Change(
+        resources.apply,
+        {"wanted": {"resources": [document]}},
+        lambda remote: remote.apply(file),
+        f"apply {file} --yes",
+    )
