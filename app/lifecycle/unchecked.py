@@ -41,8 +41,7 @@ def unchecked(platform: Platform) -> list[Unchecked]:
     """What is not being checked, except for failing checks that have an alert of their own."""
     at, gaps = read_checks(platform.home.alert_checks)
     if platform.cluster() is None:
-        text = "is not running, so nothing is checked"
-        return [Unchecked(CLUSTER, text, "Run: tondo up", None, is_public=True)]
+        return [Unchecked(CLUSTER, "is not running", "Run: tondo up", None, is_public=True)]
     if at is None or platform.clock.now() - at > LATELY:
         when = "yet" if at is None else f"since {written(at)}"
         text = f"the control plane has not checked for alerts {when}"
