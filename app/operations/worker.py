@@ -7,6 +7,7 @@ progress and the result, or the error, there.
 from __future__ import annotations
 
 import logging
+import os
 import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -25,6 +26,7 @@ from tondo.app.operations.declaring import NewFile, Operation, checked, is_body,
 from tondo.app.platform.change_record import current_work
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result
+from tondo.app.platform.submitters import submitter_for, variables_for
 from tondo.app.platform.work import REQUEST, Desk, file_place
 
 _PAUSE_S = 0.2
@@ -44,7 +46,8 @@ def begin(platform: Platform, who: Identity, operation: Operation, **arguments: 
     plain = {name: _plain(value) for name, value in values.items()}
     module = operation.function.__module__.rpartition(".")[2]
     named = {"module": module, "operation": operation.name}
-    request = {**named, "arguments": plain, "who": asdict(who)}
+    request: dict[str, Any] = {**named, "arguments": plain, "who": asdict(who)}
+    request["variables"] = variables_for(submitter_for(platform, who, who.project))
     with operation.errors_on_record(platform, who, arguments):
         return {"work": desk.begin(who.name, platform.home.root, request)}
 
@@ -73,6 +76,7 @@ def main(folder: Path) -> int:
     with suppress(OSError):  # only Linux has it
         Path("/proc/self/oom_score_adj").write_text("1000")  # rather than a replica
     request = orjson.loads((folder / REQUEST).read_bytes())
+    os.environ.update(request.pop("variables", {}))  # a model's code acts as the caller too
     try:
         write_result(folder, _answer(folder, **request))
     except Exception as error:

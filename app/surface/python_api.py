@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.names import STORED
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.platform.submitters import current_submitter
 from tondo.app.projects import applying
 from tondo.app.projects.here import project_here
 from tondo.app.surface.installation import Installation
@@ -32,8 +33,12 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
     """Opens the installation at ``home``, else at ``TONDO_HOME`` (default: ``.tondo``).
 
     ``config`` is a settings file that overrides the defaults. While the platform is up, the
-    settings that it was started with apply.
+    settings that it was started with apply. In a job, the result acts as whoever submitted it.
     """
+    if (submitter := current_submitter()) is not None:
+        from tondo.app.surface.in_job import open_in_job
+
+        return open_in_job(submitter, None if home is None else Path(home), config)
     installation = open_platform(config, None if home is None else Path(home))
     return Store(replace(installation, project=project_here()))
 
