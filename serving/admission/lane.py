@@ -14,18 +14,25 @@ class Outcomes:
 
     ``answered`` includes those answered ``late``. The ``failed`` ones got no answer, through no
     fault of the client. ``latencies`` has the number of answers by the bit length of their squared
-    latency in µs, so that each bucket ends at about 1.4 times the one before.
+    latency in µs, so that each bucket ends at about 1.4 times the one before. The ``direct`` ones
+    are those that the front door cannot count: calls over gRPC and Ray handles, and the groups of
+    rows in an NDJSON stream.
     """
 
-    __slots__ = ("answered", "failed", "late", "latencies")
+    __slots__ = ("answered", "direct_answered", "direct_failed", "failed", "late", "latencies")
 
     def __init__(self) -> None:
         self.answered = self.failed = self.late = 0
+        self.direct_answered = self.direct_failed = 0
         self.latencies: defaultdict[int, int] = defaultdict(int)
 
     def data(self) -> tuple[int, int, int]:
         """Answered, failed and late requests."""
         return self.answered, self.failed, self.late
+
+    def direct_data(self) -> tuple[int, int, int]:
+        """What only a replica can count: direct requests, and all late answers."""
+        return self.direct_answered, self.direct_failed, self.late
 
 
 _SIZES = MAX_BODY.bit_length() + 1
