@@ -83,7 +83,10 @@ class Tool:
                 fields[name] = (part.annotation, default)
         if self.operation.changes:
             fields["confirm"] = (str, Field("", description=_CONFIRM))
-        return create_model(self.name, __config__=ConfigDict(extra="forbid"), **fields)
+        bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
+        is_open = any(body.model_config.get("extra") == "allow" for body in bodies)
+        config = ConfigDict(extra="allow" if is_open else "forbid")
+        return create_model(self.name, __config__=config, **fields)
 
     def answer(self, run: Run, arguments: Mapping[str, Any]) -> Any:
         """What the operation returns, or the plan of a change that was not confirmed."""
@@ -104,8 +107,10 @@ class Tool:
     def _done(self, run: Run, arguments: Mapping[str, Any]) -> Any:
         """What the operation returns. Rows are sent as a file, and those that it makes are read."""
         body = arguments.get("request")
-        if isinstance(body, dict) and isinstance(body.get(_ROWS), list):
-            file = run(transfer.send_rows, request={_ROWS: body[_ROWS]})["file"]
+        if isinstance(body, dict) and _ROWS in self._files and body.get(_ROWS) is not None:
+            file = body[_ROWS]
+            if isinstance(file, list):
+                file = run(transfer.send_rows, request={_ROWS: file})["file"]
             is_one = not self.operation.reads_many(_ROWS)
             arguments = {**arguments, "request": {**body, _ROWS: file if is_one else [file]}}
         answer = run(self.operation, **arguments)
@@ -122,6 +127,12 @@ class Tool:
         return state["result"]
 
     @property
+    def _files(self) -> set[str]:
+        """The fields of the request that name files."""
+        bodies = (p.annotation for p in self.operation.parts.values() if is_body(p.annotation))
+        return {name for body in bodies for name in sent_files(body)}
+
+    @property
     def about(self) -> str:
         """What the operation does."""
         return inspect.getdoc(self.operation.function) or ""
@@ -130,7 +141,9 @@ class Tool:
         """The arguments as the operation takes them."""
         return {
             name: flat.model_dump(
-                include={*part.annotation.model_fields}, by_alias=True, exclude_unset=True
+                include={*part.annotation.model_fields, *(flat.model_extra or ())},
+                by_alias=True,
+                exclude_unset=True,
             )
             if is_body(part.annotation)
             else getattr(flat, name)
