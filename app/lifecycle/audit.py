@@ -17,7 +17,14 @@ from tondo.app.control.event_chain import SEAL
 from tondo.app.control.kinds import kind_of
 from tondo.app.control.service import KEY
 from tondo.app.errors import BadInput, Conflict, DamagedData
-from tondo.app.lifecycle.audit_rows import joined, later_outcomes, of_change, of_entry, of_event
+from tondo.app.lifecycle.audit_rows import (
+    joined,
+    later_outcomes,
+    of_change,
+    of_entry,
+    of_event,
+    with_trainers,
+)
 from tondo.app.lifecycle.record_marks import MARK, lost_records
 from tondo.app.platform.change_record import PLATFORM, lines_after, recorded_changes, settle
 from tondo.app.platform.changes import ACCESS
@@ -50,7 +57,7 @@ def changes(platform: Platform, of: str = "", actor: str = "", since: str = "") 
     subject, first = _subject(of), _start(since, platform.clock.now())
     parts = tuple(f"{subject}{mark}" for mark in "/:@")  # of a kind, or of a model family
     with platform.catalog() as catalog, platform.gallery() as gallery:
-        entries = cast(Audit, gallery).entries()
+        entries = with_trainers(catalog, cast(Audit, gallery).entries())
         events = catalog.events(since=first)
         outcomes = later_outcomes(events, catalog.list("Rule"))
     decided = [of_event(e, outcomes.get(e.position, "")) for e in events if _is_decided(e)]
@@ -163,7 +170,7 @@ def changes_since(platform: Platform, token: str = START, limit: int = 1_000) ->
         resources, models, others = seen
         settle(platform)
         lines = list(islice(lines_after(platform, others.position), limit))
-        entries = audit.entries(after=models.position, limit=limit)
+        entries = with_trainers(catalog, audit.entries(after=models.position, limit=limit))
         last = entries[-1].position if entries else models.position
         events = catalog.events(after=resources.position, limit=limit)
         # What was recorded while this read comes next time, in its place among the others.
@@ -196,7 +203,7 @@ def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> 
         audit, look = cast(Audit, gallery), 2 * limit
         while True:
             events = catalog.events(after=max(0, catalog.position() - look))
-            entries = audit.entries(after=max(0, audit.position() - look))
+            entries = with_trainers(catalog, audit.entries(after=max(0, audit.position() - look)))
             outcomes = later_outcomes(events, catalog.list("Rule"))
             changes = [
                 (*of_event(event, outcomes.get(event.position, "")), event.data.get("project", ""))

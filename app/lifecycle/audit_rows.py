@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from tondo.app.control import runs
-from tondo.app.control.catalog import PHASE, Event
+from tondo.app.control.catalog import PHASE, Catalog, Event
 from tondo.app.control.resources import Stored
 from tondo.app.platform.changes import (
     ACCESS,
@@ -55,6 +55,21 @@ def of_entry(entry: AuditEntry) -> tuple[int, Data]:
     elif "labels" in data:
         what = ", ".join(f"{name}={value}" for name, value in data["labels"].items())
     return entry.at, _row(entry.actor, entry.action, subject, what, data.get("reason", ""), DONE)
+
+
+def with_trainers(catalog: Catalog, entries: Iterable[AuditEntry]) -> list[AuditEntry]:
+    """The entries, with whoever started its run as the actor of each new version.
+
+    The registry records the model's declared owner, who may not have been involved.
+    """
+
+    def corrected(entry: AuditEntry) -> AuditEntry:
+        run = catalog.find("Run", entry.data["run"]) if entry.data.get("run") else None
+        is_its_run = run and run.resource.spec["model"] == entry.subject.partition(":")[0]
+        actor = run.status.detail.get("by") if run and is_its_run else None
+        return replace(entry, actor=actor) if actor else entry
+
+    return [corrected(entry) for entry in entries]
 
 
 def of_change(change: Change) -> tuple[int, Data]:
