@@ -41,7 +41,7 @@ class Alert:
     """
 
     resource: str
-    kind: AlertKind | OutageKind | AutomationKind | Literal["check", "rule"]
+    kind: AlertKind | OutageKind | AutomationKind | Literal["check", "erasure", "rule"]
     text: str
     hint: str = ""
     version: int = 0
