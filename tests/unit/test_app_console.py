@@ -26,7 +26,7 @@ from tondo.training.gallery import Metric, ModelVersion
 
 HOSTILE = "<img src=x onerror=alert(1)>\"'{{7*7}}"
 PAGES = {
-    "": "1 thing to look at",
+    "": "2 things to look at",  # also that the platform is not running
     "/deployments": "only 3 requests came",
     "/deployments/fraud": "Version 2 takes over from version 1",
     "/deployments/night": "of all columns",
