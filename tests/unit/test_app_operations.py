@@ -151,7 +151,7 @@ def test_each_operation_has_a_method_and_a_route(tondo: Tondo) -> None:
 def test_a_bad_body_is_refused_here_as_there() -> None:
     """The message names the field."""
     store = __import__("tondo").open()
-    assert store.alerts() == Listing([])
+    assert [row["kind"] for row in store.alerts()] == ["unchecked"]
     with pytest.raises(BadInput, match="order: Input should be"):
         store.rollout("returns", "stop", reason="x")
 
