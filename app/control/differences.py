@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from typing import Any
 
+from tondo.app.control.default_slo import with_default_slo
 from tondo.app.control.feature_text import written
 from tondo.app.control.plan import UNCHANGED
 from tondo.app.control.resources import Resource
@@ -58,6 +59,7 @@ def changed_fields(
 ) -> list[dict[str, Any]]:
     """The changes of a plan, as data, each with the fields and the parts that change."""
     old, new = ({resource.address: resource for resource in side} for side in (before, after))
+    new = {address: with_default_slo(each, old.get(address)) for address, each in new.items()}
     changed = []
     for change in changes:
         if change["action"] != UNCHANGED:

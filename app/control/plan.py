@@ -10,6 +10,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.chains import check_chains
 from tondo.app.control.consequences import Consequences, TableSize
+from tondo.app.control.default_slo import with_default_slo
 from tondo.app.control.definitions import library_of
 from tondo.app.control.dependents import dependents_of, needs_of
 from tondo.app.control.limits import check_limits, check_tiers, over
@@ -88,7 +89,8 @@ def plan(
     ``caller``. Raises DefinitionError if the result is inconsistent.
     """
     before = {stored.resource.address: stored for stored in current}
-    new = {resource.address: resource for resource in desired}
+    applied = {address: stored.resource for address, stored in before.items()}
+    new = {each.address: with_default_slo(each, applied.get(each.address)) for each in desired}
     deleted = {
         address: stored
         for address, stored in before.items()

@@ -124,8 +124,14 @@ class Spec(BaseModel):
         return {name: value for name, value in spec.items() if name not in empty}
 
 
+_TIER_1_AVAILABILITY = 0.9999
+
+
 class Slo(Spec):
-    """The service levels that a project promises its users."""
+    """The service levels that a project promises its users.
+
+    For a new project of tier 1, ``availability`` defaults to 0.9999.
+    """
 
     availability: Annotated[float, Field(gt=0, le=1)] = 0.999
     p99_ms: Annotated[float, Field(gt=0)] = 50.0
@@ -146,11 +152,18 @@ class ProjectSpec(Spec):
 
     owner: str = ""
     tier: Annotated[int, Field(ge=1, le=4)] = 3
-    slo: Slo = Slo()
+    slo: Slo = Field(Slo(), validate_default=True)
     retention: Duration = days(365)
     keep_predictions: Annotated[Duration, Field(ge=DAY)] | None = None
     members: Mapping[Member, Literal["viewer", "developer", "owner"]] = Field(default_factory=dict)
     shared: tuple[Name, ...] = ()
+
+    @field_validator("slo")
+    @classmethod
+    def _with_default_of_tier(cls, slo: Slo, info: ValidationInfo) -> Slo:
+        if info.data.get("tier") != 1 or "availability" in slo.model_fields_set:
+            return slo
+        return slo.model_copy(update={"availability": _TIER_1_AVAILABILITY})
 
 
 class QuotaSpec(Spec):
@@ -621,14 +634,22 @@ SPECS: Mapping[str, type[Spec]] = {
 
 
 def checked_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, Any]:
-    """The spec with its defaults, as JSON-able data; BadInput names the wrong field."""
+    """The spec with its defaults, as JSON-able data; BadInput names the wrong field.
+
+    The default availability of tier 1 is left out, because only a plan can choose it.
+    """
     try:
-        return SPECS[kind].model_validate(dict(spec)).model_dump(mode="json")
+        checked = SPECS[kind].model_validate(dict(spec))
     except ValidationError as error:
         first = _worst(error)
         place = ".".join(["spec", *(str(part) for part in first["loc"])])
         what = _MESSAGES.get(first["type"], first["msg"].removeprefix("Value error, "))
         raise BadInput(f"{kind}/{name}: {place}: {what}", _hint(kind, first)) from error
+    data = checked.model_dump(mode="json")
+    is_tier_1 = isinstance(checked, ProjectSpec) and checked.tier == 1
+    if is_tier_1 and (spec.get("slo") or {}).get("availability") is None:
+        del data["slo"]["availability"]
+    return data
 
 
 def wrong_field(error: BadInput) -> tuple[int | str, ...] | None:
