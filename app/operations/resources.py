@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 from pydantic import BaseModel, ConfigDict, Field
 
+from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.dependents import dependents_of
 from tondo.app.control.documents import document_of
@@ -114,6 +115,9 @@ def _shown(platform: Platform, who: Identity, stored: Stored) -> Data:
     if stored.resource.kind == "Quota":
         used = visible(shown["status"]["used"], who, lambda row: row["project"])
         return {**shown, "status": {**shown["status"], "used": used}}
+    for condition in shown["status"].get("conditions", ()):
+        if condition.get("hint"):
+            condition["hint"] = hint_for(who, condition["hint"], stored.resource.project)
     return shown
 
 

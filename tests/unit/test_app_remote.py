@@ -104,8 +104,8 @@ def test_errors_arrive_as_they_were_raised(
     with pytest.raises(BadInput, match="needs a reason"):
         remote.rollout("fraud", "pause")
     owner = platform.keys().create("owner", role="owner", projects=["shop"])
-    with pytest.raises(TondoError, match="needs the viewer role in all projects"):
-        python_api.connect(url, owner).status()
+    with pytest.raises(TondoError, match="needs the operator role"):
+        python_api.connect(url, owner).verify_audit()
     with pytest.raises(TondoError, match="does not answer"):
         python_api.connect("http://127.0.0.1:9", "key").status()
 
