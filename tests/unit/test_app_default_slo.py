@@ -44,6 +44,8 @@ def test_the_promise_after_a_series_of_applies(
 
 
 def test_an_old_project_is_unchanged_when_it_is_sent_over_http() -> None:
-    old = make("Project", "shop", {"tier": 1, "slo": {"availability": 0.999}}, origin="resources[0]")
+    old = make(
+        "Project", "shop", {"tier": 1, "slo": {"availability": 0.999}}, origin="resources[0]"
+    )
     sent = document_of(Stored(make("Project", "shop", {"tier": 1}), 0, 0, 0, 0))
     assert plan([Stored(old, 1, 1, 0, 0)], [read_document(sent, "resources[0]")]).empty

@@ -16,7 +16,6 @@ from tondo.app.operations.declaring import Operation, is_body
 from tondo.app.operations.tools import TOOLS
 from tondo.app.platform.compose import open_platform
 from tondo.app.surface.installation import Installation
-from tondo.app.surface.results import Listing
 from tondo.features.errors import BadInput
 from tondo.serving.errors import Forbidden
 
