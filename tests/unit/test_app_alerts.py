@@ -172,7 +172,7 @@ def test_what_nobody_heard_of_is_told_when_it_returns(tmp_path: Path) -> None:
 
 def test_alerts_from_the_command_line(tondo: Any, applied: Path, webhook: Webhook) -> None:
     """They are listed and silenced without a webhook, and a test says whether one answers."""
-    assert tondo("alerts", "list").out == "no alerts\n"
+    assert "is not running" in tondo("alerts", "list").out
     assert "is silent until" in tondo("alerts", "silence", "Deployment/fraud", "--for", "2h").out
     assert tondo("alerts", "silence", "Deployment/fruad", "--for", "2h").code == 1
     assert "alerts.webhook_url" in tondo("alerts", "test").err
