@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any
 
-from tondo.app.control.chains import homes_of_logs
-from tondo.app.control.policies import projects_in
 from tondo.app.platform.compose import Platform
-from tondo.app.store.prediction_table import LakePredictions, family_table
+from tondo.app.store.prediction_table import LakePredictions
+from tondo.app.store.row_retention import RowRetention
 from tondo.app.times import written
 from tondo.features.durations import DAY, HOUR
 from tondo.features.library import Library
 from tondo.features.offline.lake import Snapshot, unknown_table
 from tondo.features.offline.training_set import RECORD, load_training_set
 from tondo.features.offline.upkeep import Kept, Retention, Rules, judge, keep
-from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 Advance = Callable[[str, int, int], None]
@@ -68,11 +65,13 @@ def maintain(
     names = lake.tables()
     if only is not None and only not in names:
         raise unknown_table(only, names)
-    done, predictions = list[Data](), kept_predictions(platform)
+    done, row_retention = list[Data](), RowRetention(platform, library)
+    settings = platform.settings.lake
+    retention = Retention(settings.snapshots_h * HOUR, settings.days * DAY)
     chosen = [name for name in names if only in (None, name)]
     for number, name in enumerate(chosen):
         advance(name, number, len(chosen))
-        rules = rules_of(platform, library, name, predictions)
+        rules = Rules(retention, settings.unfinished_h * HOUR, *row_retention.of(name))
         if is_trial:
             verdict = judge(lake.history(name), rules.retention, needed, now)
             changes = {"tagged": sorted(verdict.tags), "snapshots": len(verdict.gone)}
@@ -80,35 +79,6 @@ def maintain(
         else:
             done.append(_kept(keep(lake, name, rules, needed, now, lambda step: None)))
     return done
-
-
-def rules_of(
-    platform: Platform, library: Library, table: str, predictions: Mapping[str, int]
-) -> Rules:
-    """A table's retention rules, from the settings and from what writes to it.
-
-    ``predictions`` are the ``kept_predictions``.
-    """
-    settings = platform.settings.lake
-    retention = Retention(settings.snapshots_h * HOUR, settings.days * 24 * HOUR)
-    sources = [source for source in library.sources() if source.table == table]
-    kept = [source.keep for source in sources if source.keep is not None]
-    rows = max(kept) if kept and len(kept) == len(sources) else None
-    event_time = sources[0].event_time if rows is not None else ""
-    if not sources and (logged := predictions.get(family_table(table))):
-        rows, event_time = logged, "logged_at"
-    return Rules(retention, settings.unfinished_h * HOUR, event_time, rows)
-
-
-def kept_predictions(platform: Platform) -> dict[str, int]:
-    """How long the logs of predictions are kept (µs), by table; the others are kept for ever."""
-    with platform.catalog() as catalog:
-        projects = projects_in(stored.resource for stored in catalog.list("Project"))
-        logging = [each.resource for k in ("Chain", "ModelFamily") for each in catalog.list(k)]
-    kept = defaultdict[str, list[int | None]](list)
-    for name, project in homes_of_logs(logging).items():
-        kept[table_name(name)].append(projects[project].keep_predictions)
-    return {table: max(filter(None, times)) for table, times in kept.items() if all(times)}
 
 
 def needed_snapshots(platform: Platform) -> frozenset[int]:

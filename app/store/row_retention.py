@@ -1,0 +1,73 @@
+"""How long the rows of each lake table are kept: as long as any project that has them needs."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import NamedTuple
+
+from tondo.app.control.chains import homes_of_logs
+from tondo.app.control.policies import projects_in
+from tondo.app.platform.compose import Platform
+from tondo.app.store.prediction_table import family_table
+from tondo.features.library import Library
+from tondo.features.sources import DEAD_LETTERS, Source
+from tondo.serving.prediction_logs.buffer import table_name
+
+
+class Limit(NamedTuple):
+    """Rows are kept until ``keep`` µs after the time in ``column``; None means forever."""
+
+    column: str = ""
+    keep: int | None = None
+
+
+class RowRetention:
+    """The limits of tables, from sources' ``keep`` and projects' ``keep_predictions``.
+
+    ``library`` may have the definitions of only one project, which need not be applied. They never
+    shorten what the applied definitions of other projects keep.
+    """
+
+    def __init__(self, platform: Platform, library: Library) -> None:
+        with platform.catalog() as catalog:
+            projects = projects_in(catalog.resources("Project"))
+            models, applied = catalog.resources("Chain", "ModelFamily"), catalog.resources("Source")
+        self._logs = defaultdict[str, dict[str, Limit]](dict)
+        for name, project in homes_of_logs(models).items():
+            limit = Limit("logged_at", projects[project].keep_predictions)
+            self._logs[table_name(name)][project] = limit
+        self._projects = {resource.name: resource.project for resource in applied}
+        self._sources = defaultdict[str, list[Source]](list)
+        for source in library.sources():
+            self._sources[source.table].append(source)
+        self._applied = defaultdict[str, list[Source]](list)
+        for definition in (resource.definition for resource in applied):
+            if isinstance(definition, Source):
+                self._applied[definition.table].append(definition)
+
+    def of(self, table: str) -> Limit:
+        """The longest limit that anybody has for a table; forever if they mean different times."""
+        logs = self._logs.get(table) or self._logs.get(family_table(table), {})
+        sources = self._sources.get(table, [])
+        if not sources:
+            return _longest([*logs.values(), *map(_limit, self._applied[table] if logs else ())])
+        names = {source.name for source in sources}
+        sources = [*sources, *(each for each in self._applied[table] if each.name not in names)]
+        readers = {self._projects.get(source.name) for source in sources}
+        # A source can also read what another project writes: its predictions or its dead letters.
+        written = [limit for project, limit in logs.items() if project not in readers]
+        if table.endswith(DEAD_LETTERS):
+            writers = self._applied[table.removesuffix(DEAD_LETTERS)]
+            written += [Limit() for each in writers if self._projects[each.name] not in readers]
+        return _longest([*map(_limit, sources), *written])
+
+
+def _limit(source: Source) -> Limit:
+    return Limit(source.event_time, source.keep)
+
+
+def _longest(limits: list[Limit]) -> Limit:
+    times = [limit.keep for limit in limits if limit.keep is not None]
+    if len(times) < len(limits) or len({limit.column for limit in limits}) != 1:
+        return Limit()
+    return Limit(limits[0].column, max(times))
