@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import reduce
 from typing import Any
@@ -10,8 +11,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.definitions import FeatureService, ViewRole
-from tondo.features.dtypes import to_arrow
+from tondo.features.dtypes import DType, to_arrow
 from tondo.features.keys import key_bytes
 from tondo.features.sources import Entity
 
@@ -21,7 +21,7 @@ class Subject:
     """An entity's key and the columns that may hold it.
 
     ``values`` are the parts of the key in their declared types (times in UTC µs). ``columns`` are
-    the names under which tables may hold them: the entity's own, then those of its roles.
+    the names under which a table holds them, one tuple for each role that the entity has there.
     """
 
     entity: Entity
@@ -29,27 +29,13 @@ class Subject:
     columns: tuple[tuple[str, ...], ...]
 
     @classmethod
-    def of(
-        cls, entity: Entity, values: Sequence[Any], services: Iterable[FeatureService]
-    ) -> Subject:
-        """The subject with all column names that these services use for its key."""
-        roles = (view for service in services for view in service.views)
-        subject = cls(entity, tuple(values), (entity.keys,))
-        return subject.also(
-            tuple(role.key.get(key, key) for key in entity.keys)
-            for role in roles
-            if isinstance(role, ViewRole) and subject.is_part_of(role.view.entity)
-        )
+    def of(cls, entity: Entity, values: Sequence[Any]) -> Subject:
+        """The subject in the entity's own key columns."""
+        return cls(entity, tuple(values), (entity.keys,))
 
-    def is_part_of(self, other: Entity) -> bool:
-        """Whether the other entity's keys include the subject's, so that its rows are about it."""
-        parts = dict(zip(other.keys, other.types, strict=True))
-        keys = zip(self.entity.keys, self.entity.types, strict=True)
-        return all(parts.get(key) == dtype for key, dtype in keys)
-
-    def also(self, columns: Iterable[tuple[str, ...]]) -> Subject:
-        """The subject with more column names."""
-        return replace(self, columns=tuple(dict.fromkeys([*self.columns, *columns])))
+    def within(self, columns: Iterable[tuple[str, ...]]) -> Subject:
+        """The subject in these columns only."""
+        return replace(self, columns=tuple(dict.fromkeys(columns)))
 
     @property
     def key(self) -> bytes:
@@ -58,21 +44,20 @@ class Subject:
         assert key is not None, "a subject's key has no null part"
         return key
 
-    def ways(self, schema: pa.Schema) -> tuple[tuple[str, ...], ...]:
-        """Those of its column names that a table has, with the key's types."""
-        types = [to_arrow(dtype) for dtype in self.entity.types]
-        return tuple(
-            names
-            for names in self.columns
-            if all(
-                name in schema.names and schema.field(name).type == kind
-                for name, kind in zip(names, types, strict=True)
-            )
-        )
+    def values_as(self, kinds: Sequence[pa.DataType]) -> tuple[Any, ...] | None:
+        """The key in columns of these types, such as 7 for "7"; None if they cannot hold it."""
+        values = tuple(map(_converted, self.values, self.entity.types, kinds))
+        return None if None in values else values
+
+    def ways(self, schema: pa.Schema) -> dict[tuple[str, ...], tuple[Any, ...]]:
+        """Those of its columns that a table has, with the key in the types of these columns."""
+        present = (names for names in self.columns if set(names) <= set(schema.names))
+        ways = {names: self.values_as([schema.field(n).type for n in names]) for names in present}
+        return {names: values for names, values in ways.items() if values is not None}
 
     def rows_of(self, rows: pa.Table) -> Any:
         """Which rows of a table belong to this entity, as an array of booleans without nulls."""
-        masks = [self._equal(rows, names) for names in self.ways(rows.schema)]
+        masks = [_equal(rows, *way) for way in self.ways(rows.schema).items()]
         return reduce(pc.or_, masks) if masks else pa.repeat(False, rows.num_rows)
 
     def is_in(self, row: Mapping[str, Any]) -> bool:
@@ -82,13 +67,24 @@ class Subject:
             for names in self.columns
         )
 
-    def _equal(self, rows: pa.Table, names: Sequence[str]) -> Any:
-        key = zip(names, self.values, self.entity.types, strict=True)
-        parts = [
-            pc.equal(rows.column(name), pa.scalar(value, to_arrow(dtype)))
-            for name, value, dtype in key
-        ]
-        return pc.fill_null(reduce(pc.and_, parts), False)
+
+def _equal(rows: pa.Table, names: Sequence[str], values: Sequence[Any]) -> Any:
+    key = zip(map(rows.column, names), values, strict=True)
+    parts = [pc.equal(column, pa.scalar(value, column.type)) for column, value in key]
+    return pc.fill_null(reduce(pc.and_, parts), False)
+
+
+def _converted(value: Any, dtype: DType, kind: pa.DataType) -> Any:
+    if kind == to_arrow(dtype):
+        return value
+    if dtype not in ("int", "str"):
+        return None
+    if pa.types.is_string(kind) or pa.types.is_large_string(kind):
+        return str(value)
+    with suppress(ValueError, OverflowError):
+        if pa.types.is_integer(kind) and str(int(value)) == str(value):
+            return pa.scalar(int(value), kind).as_py()
+    return None
 
 
 def _same(cell: Any, value: Any) -> bool:

@@ -1,20 +1,26 @@
-"""Erases one entity everywhere: cleans every place twice, then searches all files for the key."""
+"""Erases one entity: cleans every place in its scope twice, then searches files for the key."""
 
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Iterator, Mapping
+import shlex
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import asdict
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any
 
 from tondo.app.erasure import places
+from tondo.app.erasure.notices import notify_projects
 from tondo.app.erasure.places import Place
 from tondo.app.erasure.proof import key_hash, proof_of, write_proof
+from tondo.app.erasure.scope import Scope, scope_of
 from tondo.app.erasure.search import SHORTEST, Needles, search
+from tondo.app.erasure.spared import spared_paths
 from tondo.app.erasure.survey import Survey, rows_outside, surveyed
 from tondo.app.errors import BadInput
-from tondo.app.platform.change_record import PLATFORM, put_on_record
+from tondo.app.platform.change_record import PLATFORM, on_record
+from tondo.app.platform.changes import FAILED
 from tondo.app.platform.client import whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.store.features import typed_value
@@ -49,7 +55,7 @@ def subject_of(library: Library, name: str, key: Mapping[str, str]) -> Subject:
         hint = f"Add {' '.join(f'--key {column}=…' for column in missing)}."
         raise BadInput(f"the key of {name!r} lacks {', '.join(missing)}", hint)
     values = [typed_value(n, key[n], t) for n, t in zip(entity.keys, entity.types, strict=True)]
-    return Subject.of(entity, values, library.services())
+    return Subject.of(entity, values)
 
 
 def erase(
@@ -57,38 +63,83 @@ def erase(
     library: Library,
     subject: Subject,
     advance: Advance,
-    forget: Callable[[], None] | None = None,
+    *,
+    across_projects: bool = False,
+    include: Collection[str] = (),
+    exclude: Collection[str] = (),
 ) -> Data:
-    """Erases all data about an entity, writes the proof and returns it.
+    """Erases all data about an entity while the platform is down; returns the proof.
 
-    ``complete`` is False in the proof if data remains that could not be cleaned. No other process
-    may write meanwhile. If some still answer requests, ``forget`` replaces them by new ones, whose
-    memory has nothing of the entity. After a failure, call it again to continue.
+    Raises Conflict, before anything changes, if that affects several projects and
+    ``across_projects`` is False. See ``scope_of`` for ``include`` and ``exclude``, and ``clean``.
     """
-    folder = platform.home.erasures
-    hashed = key_hash(folder, subject)
-    known = proof_of(folder, hashed)
-    is_done = known is not None and known["state"] == "done"
-    begun = known if known is not None and not is_done else _begun(platform, subject, hashed)
-    if not is_done:
-        write_proof(folder, begun)
-        put_on_record(platform, PLATFORM, begun["erasure"], "erase", subject.entity.name)
-    first = list(_cleaned(platform, library, subject, advance))
+    scope = scope_of(platform, library, subject, include, exclude)
+    scope.check(across_projects)
+    begin(scope)
+    proof = clean(scope, advance)
+    finish(scope, proof)
+    return proof
+
+
+def begin(scope: Scope) -> None:
+    """Writes an unfinished proof and notifies the projects, unless the key was erased before.
+
+    This comes first, so that they also hear of an erasure that is interrupted.
+    """
+    known, begun = _proofs(scope)
+    if known is None or known["state"] != "done":
+        write_proof(scope.platform.home.erasures, begun)
+        notify_projects(scope, begun["erasure"])
+
+
+def finish(scope: Scope, proof: Data) -> None:
+    """Notifies the projects of a repeated erasure that found new data."""
+    if not proof["nothingToDo"]:
+        notify_projects(scope, proof["erasure"])
+
+
+def clean(scope: Scope, advance: Advance, forget: Callable[[], None] | None = None) -> Data:
+    """Cleans all places in a scope, writes the proof and returns it.
+
+    ``complete`` is False in the proof if data remains that could not be cleaned, or that may be
+    another entity's. No other process may write meanwhile. If some still answer requests,
+    ``forget`` replaces them by new ones, whose memory has nothing of the entity. After a failure,
+    call it again to continue.
+    """
+    known, begun = _proofs(scope)
+    entry = PLATFORM, begun["erasure"], "erase", scope.subject.entity.name
+    with on_record(scope.platform, *entry, is_sensitive=True) as attempt:
+        proof = begun | _erased(scope, advance, forget)
+        is_nothing = not proof["rows"] and proof["complete"]
+        if known is not None and known["state"] == "done" and is_nothing:
+            return {**known, "nothingToDo": True}
+        write_proof(scope.platform.home.erasures, proof)
+        if not proof["complete"]:
+            attempt.outcome, attempt.reason = FAILED, "data remains; see the proof"
+    return {**proof, "nothingToDo": is_nothing}
+
+
+def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -> Data:
+    """Cleans all places, looks again, and returns the findings for the proof."""
+    first, _ = _cleaned(scope, advance)
     if forget is not None:
         forget()
-        first += [p for p in _cleaned(platform, library, subject, advance) if p.rows]
-    again = list(_cleaned(platform, library, subject, advance))
-    searched, left = _searched(platform, subject, advance)
+        first += [place for place in _cleaned(scope, advance)[0] if place.rows]
+    again, survey = _cleaned(scope, advance)
+    undecided = survey.undecided
+    searched, left = _searched(scope, advance)
     left = [
         *(
             f"{address} has {rows.num_rows:,} rows of it, which are only read: delete them there, "
             "then erase again"
-            for address, rows in rows_outside(library, subject)
+            for address, rows in rows_outside(scope, undecided)
         ),
         *(f"{p.kind} {p.name}: still had data after it was cleaned" for p in again if p.rows),
+        *map(_undecided_text, sorted(undecided)),
+        *survey.unread,
         *left,
     ]
-    proof = begun | {
+    return {
         "state": "incomplete" if left else "done",
         "complete": not left,
         "rows": sum(place.rows for place in first),
@@ -96,22 +147,18 @@ def erase(
         "lookedAgain": {"places": len(again), "rows": sum(place.rows for place in again)},
         "searched": searched,
         "left": left,
+        "undecided": sorted(undecided),
+        "related": sorted(entity.name for entity in scope.lineage.linked),
         "outside": list(_OUTSIDE),
-        "remains": places.remains(platform, library),
+        "remains": places.remains(scope),
     }
-    is_nothing = not proof["rows"] and proof["complete"]
-    if known is not None and is_done and is_nothing:
-        return {**known, "nothingToDo": True}
-    write_proof(folder, proof)
-    return {**proof, "nothingToDo": is_nothing}
 
 
-def _cleaned(
-    platform: Platform, library: Library, subject: Subject, advance: Advance
-) -> Iterator[Place]:
-    """Cleans all places; tables and logs come last, because derived data is found through them.
+def _cleaned(scope: Scope, advance: Advance) -> tuple[list[Place], Survey]:
+    """Cleans all places; returns the results, and what was found.
 
-    An interrupted run therefore leaves everything that the next one needs.
+    Tables and logs come last, because derived data is found through them. An interrupted run
+    therefore leaves everything that the next one needs.
     """
     steps: list[tuple[str, Callable[[Survey], Iterator[Place]]]] = [
         ("prediction spool", places.spool),
@@ -129,23 +176,46 @@ def _cleaned(
         ("event logs", places.logs),
     ]
     advance("looking", 0, len(steps) + 1)
-    survey = surveyed(platform, library, subject)
-    for number, (title, clean) in enumerate(steps, 1):
+    survey, done = surveyed(scope), list[Place]()
+    for number, (title, step) in enumerate(steps, 1):
         advance(title, number, len(steps) + 1)
-        yield from clean(survey)
+        done += step(survey)
+    return done, survey
 
 
-def _searched(platform: Platform, subject: Subject, advance: Advance) -> tuple[Data, list[str]]:
-    """A search of all files for the key, as data, and what remains according to it."""
-    needles = Needles.of(subject.values, subject.key)
+def _undecided_text(place: str) -> str:
+    name = shlex.quote(place)
+    return (
+        f"{place} has the key, but it may be another entity's: erase again with "
+        f"--include {name} or --exclude {name}"
+    )
+
+
+def _searched(scope: Scope, advance: Advance) -> tuple[Data, list[str]]:
+    """A search of the home for the key, as data, and what remains according to it."""
+    needles = Needles.of(scope.subject.values, scope.subject.key)
     if not needles:
         why = f"the key has no text of {SHORTEST} bytes or more, so matches could be coincidences"
         return {"done": False, "why": why}, []
-    done = search(platform.home.root, needles, lambda number, of: advance("search", number, of))
+    done = search(
+        scope.platform.home.root, needles, partial(advance, "search"), spared_paths(scope)
+    )
     left = [f"{name}: still contains the key" for name in done.found]
     left += [f"{name}, so it was not searched" for name in done.unreadable]
     about = {"done": True, "files": done.files, "bytes": done.bytes, "found": len(done.found)}
     return about, left
+
+
+def _proofs(scope: Scope) -> tuple[Data | None, Data]:
+    """The latest proof about the key, and the one to continue: that one, or a new one."""
+    folder = scope.platform.home.erasures
+    hashed = key_hash(folder, scope.subject)
+    known = proof_of(folder, hashed)
+    is_open = known is not None and known["state"] != "done"
+    begun = (
+        known if known is not None and is_open else _begun(scope.platform, scope.subject, hashed)
+    )
+    return known, begun | {"projects": [project for project in scope.projects if project]}
 
 
 def _begun(platform: Platform, subject: Subject, hashed: str) -> Data:

@@ -6,9 +6,11 @@ Each function cleans one kind of place and is idempotent: a second call removes 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -17,14 +19,21 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.backup.standby import Standby, is_kept
+from tondo.app.erasure.lineage import Verdict
+from tondo.app.erasure.scope import Scope, online_views
 from tondo.app.erasure.survey import SubjectEvents, Survey
-from tondo.app.platform.compose import Platform
+from tondo.app.errors import Conflict
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.app.streaming.processors import checkpoint_folder
-from tondo.features.library import Library
 from tondo.features.offline.ingest import REPLACED
 from tondo.features.offline.lake import OFFSET, PARTITION, Erased, Lake, Matcher
-from tondo.features.offline.training_set import RECORD, erase_from_parquet, erase_from_training_set
+from tondo.features.offline.training_set import (
+    erase_from_parquet,
+    erase_from_training_set,
+    has_rows_of,
+)
+from tondo.features.online.store import OnlineStore
+from tondo.features.sources import Source
 from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE
 from tondo.features.stream.ids import SPACE as IDS
@@ -35,6 +44,7 @@ from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 KeysOf = Callable[[str], frozenset[bytes]]
+_LOGGED = ("family", "version", "service", "entities", "request")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +52,7 @@ class Place:
     """The result for one place: its kind and name, how it was cleaned, and how much was removed.
 
     ``looked`` counts the searched files or similar units, ``rows`` the removed rows, and ``bytes``
-    is the size of the replaced files.
+    is the size of the replaced files. ``projects`` own the place; none if it is the platform's.
     """
 
     kind: str
@@ -51,6 +61,7 @@ class Place:
     looked: int
     rows: int
     bytes: int = 0
+    projects: tuple[str, ...] = ()
 
 
 def spool(survey: Survey) -> Iterator[Place]:
@@ -59,27 +70,30 @@ def spool(survey: Survey) -> Iterator[Place]:
     if not folder.exists():
         return
     SpoolCommitter(folder, LakePredictions(survey.platform.lake())).commit()
-    torn = [*folder.glob("*/*")]  # incomplete files, which no running process will finish
+    # What is left are incomplete files, which no running process will finish.
+    torn = [path for path in folder.glob("*/*") if _is_searched(survey.scope, path.parent.name)]
     for path in torn:
         path.unlink()
     yield Place("spool", "predictions", "committed to the lake and erased there", len(torn), 0)
 
 
 def tables(survey: Survey) -> Iterator[Place]:
-    """Lake tables with the key's columns, dead letters and prediction logs, in all snapshots."""
+    """Lake tables with the entity's keys, dead letters and prediction logs, in all snapshots."""
     if not survey.platform.has_lake:
         return
-    lake = survey.platform.lake()
+    lake, scope = survey.platform.lake(), survey.scope
     for name in lake.tables():
-        schema = lake.describe(name).schema
         if name.startswith(LOG_PREFIX):
-            yield _table(lake, name, ["entities", "request"], _logged(survey.subject))
+            if _is_searched(scope, name):
+                yield _table(lake, name, _LOGGED, _logged(survey, name), scope.log(name))
             continue
-        columns = list(dict.fromkeys(c for way in survey.subject.ways(schema) for c in way))
-        events = [each for each in survey.events if name in each.tables and each.offsets]
+        schema, verdict = lake.describe(name).schema, scope.lineage.table(name)
+        subject = scope.subject.within(verdict.erased)
+        columns = list(dict.fromkeys(c for way in subject.ways(schema) for c in way))
+        events = [each for each in survey.events if name in each.tables and each.rows]
         if columns or events:
             columns += [PARTITION, OFFSET] if events else []
-            erased = _table(lake, name, columns, _stored(survey.subject, events))
+            erased = _table(lake, name, columns, _stored(subject, events), verdict)
             if erased.rows:  # features that were served before can no longer be computed again
                 marked = {REPLACED: str(survey.platform.clock.now())}
                 lake.append(name, schema.empty_table(), summary=marked)
@@ -87,30 +101,24 @@ def tables(survey: Survey) -> Iterator[Place]:
 
 
 def online(survey: Survey) -> Iterator[Place]:
-    """All online versions of the entity's views, and of views without a definition."""
-    platform = survey.platform
-    if platform.settings.online.store == "embedded" and not platform.home.online.exists():
-        return
-    store, keys = platform.online(), _keys_of(survey.library, survey.keys)
-    for view in store.views():
-        if mine := keys(view):
-            cells = store.erase(view, mine)
-            yield Place("online", view, "cells removed from every version", 1, cells)
+    """All online versions of the views whose keys include the entity's."""
+    if views := online_views(survey.platform):
+        yield from _cells(survey, "online", survey.platform.online(), views)
 
 
 def outage(survey: Survey) -> Iterator[Place]:
-    """Feature snapshots for outages: removes all of them, since new ones are taken every day."""
+    """Feature snapshots for outages; if all of them may be affected, new ones replace them."""
     folder = survey.platform.home.outage
-    if folder.exists():
+    if not folder.exists():
+        return
+    store = survey.platform.outage_store()
+    if store is not None and not all(map(survey.scope.reads_entity, store.views())):
+        yield from _cells(survey, "outage snapshot", store, store.views())
+    else:
         shutil.rmtree(folder)
-        survey.platform.share_outage_store()
-        yield Place(
-            "outage snapshot",
-            "of feature views",
-            "removed; the next one is taken within a day",
-            1,
-            0,
-        )
+        how = "removed; the next one is taken within a day"
+        yield Place("outage snapshot", "of feature views", how, 1, 0)
+    survey.platform.share_outage_store()
 
 
 def exchanged(survey: Survey) -> Iterator[Place]:
@@ -136,18 +144,32 @@ def shared_cache(survey: Survey) -> Iterator[Place]:
 
 def checkpoints(survey: Survey) -> Iterator[Place]:
     """Checkpoints of stream partitions and their snapshots, with the ids of the entity's events."""
-    keys, folder = _keys_of(survey.library, survey.keys), checkpoint_folder(survey.platform)
+    folder = checkpoint_folder(survey.platform)
     ids = frozenset().union(*(events.ids for events in survey.events))
+
+    def keys(space: str) -> frozenset[bytes]:
+        return survey.keys(space.partition("/")[0])
+
+    def joined_ids(space: str) -> frozenset[bytes]:
+        """Events of different streams can have the same id."""
+        views = survey.scope.inventory.view_versions(space.partition("/")[0])
+        streams = {view.item.source.stream for view in views}
+        events = (each for each in survey.events if not views or each.source.stream in streams)
+        return frozenset().union(*(each.ids for each in events))
+
     for events in survey.events:
+        owners = _owners(survey.scope.lineage.table(events.source.table))
         for partition in range(events.source.partitions):
             stream, name = str(events.source.stream), f"{events.source.stream}/{partition}"
             snapshots = survey.platform.snapshots(stream, partition)
             path = folder / stream / str(partition)
-            cells, copies = checkpoint_of(events, partition, path, snapshots, keys, ids)
-            yield Place(
-                "checkpoint", name, "rewritten without the entity's state and ids", 1, cells
+            cells, copies = checkpoint_of(
+                events, partition, path, snapshots, keys, ids, cache(joined_ids)
             )
-            yield Place("snapshots", name, "rewritten like the checkpoint", 1, copies)
+            how = "rewritten without the entity's state and ids"
+            yield Place("checkpoint", name, how, 1, cells, projects=owners)
+            how = "rewritten like the checkpoint"
+            yield Place("snapshots", name, how, 1, copies, projects=owners)
 
 
 def logs(survey: Survey) -> Iterator[Place]:
@@ -157,21 +179,25 @@ def logs(survey: Survey) -> Iterator[Place]:
         log: Any = survey.platform.event_log(stream, partitions)
         with closing(log):
             rows = log.erase(events.offsets)
-        yield Place("event log", stream, "events blanked, offsets kept", partitions, rows)
+        owners = _owners(survey.scope.lineage.table(events.source.table))
+        how = "events blanked, offsets kept"
+        yield Place("event log", stream, how, partitions, rows, projects=owners)
 
 
-def remains(platform: Platform, library: Library) -> list[str]:
+def remains(scope: Scope) -> list[str]:
     """Erased data that servers still keep for a while, and until when."""
+    platform = scope.platform
     left = list(platform.online().remains())
     settings = platform.settings
     if folder := settings.stream.checkpoint_dir or (settings.storage.url and platform.home.run):
         fate = "unused, and removed when a worker starts there"
         left.append(f"checkpoints in {folder} on other nodes: {fate}")
-    for source in library.sources():
-        if source.stream is not None:
-            log: Any = platform.event_log(source.stream, source.partitions)
-            with closing(log):
-                left += log.remains()
+    for source, verdict in scope.streams():
+        if verdict.erased:
+            with suppress(Conflict):  # the survey reports a log that cannot be opened
+                log: Any = platform.event_log(str(source.stream), source.partitions)
+                with closing(log):
+                    left += log.remains()
     return list(dict.fromkeys(left))
 
 
@@ -180,22 +206,32 @@ def training_sets(survey: Survey) -> Iterator[Place]:
     folder = survey.platform.home.training_sets
     for left_over in folder.glob(".making-*"):
         shutil.rmtree(left_over)
-    for path in sorted(folder.glob(f"*/{RECORD}")):
-        done = erase_from_training_set(path.parent, survey.subject, survey.changed)
-        yield _place("training set", path.parent.name, "rewritten, marked as erased", done)
+    scope = survey.scope
+    for path, plan, verdict in scope.training_sets():
+        _note_undecided(survey, path, verdict)
+        others = (part.view for part in plan.views if not scope.lineage.keys_in(part.view))
+        is_stale = any(_has_changed(view.source, survey) for view in others)
+        if verdict.erased or is_stale:
+            done = erase_from_training_set(path, scope.subject.within(verdict.erased), is_stale)
+            yield _place("training set", path.name, "rewritten, marked as erased", done, verdict)
 
 
 def runs(survey: Survey) -> Iterator[Place]:
-    """Files of training runs that have the key's columns."""
-    folder = survey.platform.home.training
-    done = [erase_from_parquet(path, survey.subject) for path in sorted(folder.rglob("*.parquet"))]
-    if done:
-        total = Erased(*(sum(getattr(one, n) for one in done) for n in Erased.__slots__))
-        yield _place("training runs", "data", "rewritten where rows have the key's columns", total)
+    """Files of training runs that have the entity's keys; one result for each project."""
+    done = defaultdict[frozenset[str], list[Erased]](list)
+    for folder, verdict in survey.scope.runs():
+        _note_undecided(survey, folder, verdict)
+        subject = survey.scope.subject.within(verdict.erased)
+        for path in sorted(folder.rglob("*.parquet")) if verdict.erased else ():
+            done[verdict.projects].append(erase_from_parquet(path, subject))
+    for projects, files in done.items():
+        total = Erased(*(sum(getattr(one, n) for one in files) for n in Erased.__slots__))
+        how = "rewritten where rows have the key's columns"
+        yield _place("training runs", "data", how, total, Verdict(projects))
 
 
 def steps(survey: Survey) -> Iterator[Place]:
-    """Cached outputs of training steps: removes all, since the next run makes them again."""
+    """Cached outputs of training steps: removes all, since they do not record their origin."""
     folder = survey.platform.home.steps
     if folder.exists():
         shutil.rmtree(folder)
@@ -203,21 +239,57 @@ def steps(survey: Survey) -> Iterator[Place]:
 
 
 def statistics(survey: Survey) -> Iterator[Place]:
-    """Feature statistics: removes all, since extreme and frequent values may be the entity's."""
-    files = sorted(survey.platform.home.statistics.glob("*"))
+    """Statistics over the entity's rows, since extreme and frequent values may be its own."""
+    folder = survey.platform.home.statistics
+    files = sorted(path for path in folder.glob("*") if survey.scope.counts_entity(path))
     for path in files:
         path.unlink()
     if files:
         yield Place("statistics", "of feature views", "removed; compute them again", len(files), 0)
 
 
-def _table(lake: Lake, name: str, columns: list[str], matches: Matcher) -> Place:
-    done = lake.erase(name, columns, matches)
-    return _place("lake table", name, "rewritten in every snapshot, old files removed", done)
+def _is_searched(scope: Scope, log: str) -> bool:
+    """Whether a prediction log may be that of an affected project."""
+    projects = scope.log(log).projects
+    return not projects or not projects.isdisjoint(scope.projects)
 
 
-def _place(kind: str, name: str, how: str, done: Erased) -> Place:
-    return Place(kind, name, how, done.looked, done.rows, done.bytes)
+def _cells(survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]) -> Iterator[Place]:
+    for view in views:
+        verdict, keys = survey.scope.view(view), survey.keys(view)
+        if verdict.erased and keys:
+            how = "cells removed from every version"
+            yield Place(kind, view, how, 1, store.erase(view, keys), projects=_owners(verdict))
+        elif verdict.undecided:
+            cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
+            if any(each.tail is not None or any(each.heads) for each in cells):
+                survey.undecided.add(view)
+
+
+def _has_changed(source: Source, survey: Survey) -> bool:
+    joined = (one.view.source for one in source.joined_views)
+    return source.table in survey.changed or any(_has_changed(each, survey) for each in joined)
+
+
+def _note_undecided(survey: Survey, folder: Path, verdict: Verdict) -> None:
+    subject = survey.scope.subject.within(verdict.undecided)
+    if verdict.undecided and any(has_rows_of(path, subject) for path in folder.rglob("*.parquet")):
+        survey.undecided.add(folder.name)
+
+
+def _table(
+    lake: Lake, name: str, columns: Sequence[str], matches: Matcher, verdict: Verdict
+) -> Place:
+    how = "rewritten in every snapshot, old files removed"
+    return _place("lake table", name, how, lake.erase(name, columns, matches), verdict)
+
+
+def _place(kind: str, name: str, how: str, done: Erased, verdict: Verdict) -> Place:
+    return Place(kind, name, how, done.looked, done.rows, done.bytes, _owners(verdict))
+
+
+def _owners(verdict: Verdict) -> tuple[str, ...]:
+    return tuple(sorted(verdict.projects - {""}))
 
 
 def _stored(subject: Subject, events: list[SubjectEvents]) -> Matcher:
@@ -235,36 +307,27 @@ def _stored(subject: Subject, events: list[SubjectEvents]) -> Matcher:
     return matches
 
 
-def _logged(subject: Subject) -> Matcher:
-    """Matches predictions about the entity, in any role."""
-    hint = orjson.dumps(subject.values[0]).decode().strip('"')
+def _logged(survey: Survey, table: str) -> Matcher:
+    """Matches predictions about the entity, in any role, by the model version of each row."""
+    scope = survey.scope
+    hint = orjson.dumps(scope.subject.values[0]).decode().strip('"')
+
+    def is_about(row: Mapping[str, Any]) -> bool:
+        values = orjson.loads(row["request"] or "{}") | orjson.loads(row["entities"] or "{}")
+        verdict = scope.prediction(table, row["family"], row["version"], row["service"])
+        if scope.subject.within(verdict.erased).is_in(values):
+            return True
+        if scope.subject.within(verdict.undecided).is_in(values):
+            survey.undecided.add(table)
+        return False
 
     def matches(rows: pa.Table) -> Any:
         texts = [rows.column("entities"), rows.column("request")]
-        maybe = [pc.fill_null(pc.match_substring(text, hint), False) for text in texts]
-        near = pc.or_(*maybe).to_pylist()
-        pairs = zip(near, *(text.to_pylist() for text in texts), strict=True)
-        return pa.array(
-            [
-                is_near
-                and subject.is_in(orjson.loads(request or "{}") | orjson.loads(entities or "{}"))
-                for is_near, entities, request in pairs
-            ]
-        )
+        near = pc.or_(*(pc.fill_null(pc.match_substring(text, hint), False) for text in texts))
+        answers = map(is_about, rows.filter(near).to_pylist())
+        return pa.array([is_near and next(answers) for is_near in near.to_pylist()], pa.bool_())
 
     return matches
-
-
-def _keys_of(library: Library, keys: Mapping[str, frozenset[bytes]]) -> KeysOf:
-    """Returns the keys to erase from a view id; all of them for a view without a definition."""
-    entities = {view.name: view.entity.name for view in library.views()}
-    everything = frozenset(key for some in keys.values() for key in some)
-
-    def of_view(view: str) -> frozenset[bytes]:
-        entity = entities.get(view.partition("@")[0])
-        return everything if entity is None else keys.get(entity, frozenset())
-
-    return of_view
 
 
 def checkpoint_of(
@@ -274,10 +337,12 @@ def checkpoint_of(
     snapshots: Snapshots,
     keys: KeysOf,
     ids: frozenset[bytes],
+    joined_ids: KeysOf | None = None,
 ) -> tuple[int, int]:
     """Removes the subject from a partition's checkpoint and snapshots; returns both cell counts.
 
     ``ids`` are those of its events in all streams: some are there because rows are joined.
+    ``joined_ids`` narrows them to those of the stream that a space is about.
     """
     offsets, first = events.offsets.get(partition, frozenset()), events.first.get(partition, 0)
 
@@ -288,7 +353,9 @@ def checkpoint_of(
             # An event that the log no longer has may be the subject's, and is never read again.
             offset = int.from_bytes(key, "big")
             return offset in offsets or offset < first
-        return key in (ids if has_ids(space) else keys(space))
+        if has_ids(space):
+            return key in (ids if joined_ids is None else joined_ids(space))
+        return key in keys(space)
 
     traces = [*keys(""), *ids]
     return erase_cells(path, unwanted, traces), snapshots.erase(unwanted, traces)

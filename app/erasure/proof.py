@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -43,3 +43,18 @@ def write_proof(folder: Path, proof: Mapping[str, Any]) -> Path:
     path = folder / f"{proof['erasure']}.json"
     write_private(path, orjson.dumps(proof, option=orjson.OPT_INDENT_2).decode())
     return path
+
+
+def redacted(proof: Data, may_see: Callable[[str], bool]) -> Data:
+    """A proof for somebody who may not see every project: without the names of others' places."""
+    if "places" not in proof:
+        return proof | {"projects": list(filter(may_see, proof.get("projects", ())))}
+    # Earlier releases did not record whose a place is.
+    places = [p for p in proof["places"] if "projects" in p and all(map(may_see, p["projects"]))]
+    left = [f"{len(proof['left'])} findings; ask an operator for the details"]
+    return {name: value for name, value in proof.items() if name != "backups"} | {
+        "projects": list(filter(may_see, proof.get("projects", ()))),
+        "places": places,
+        "left": left if proof["left"] else [],
+        **{name: [] for name in ("undecided", "related", "remains")},
+    }

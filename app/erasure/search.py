@@ -7,7 +7,7 @@ import mmap
 import sqlite3
 import zipfile
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -55,10 +55,16 @@ class Needles:
         return bool(self.texts or self.raw)
 
 
-def search(root: Path, needles: Needles, progress: Callable[[int, int], None]) -> Searched:
-    """Searches the names and contents of all files below a folder."""
+def search(
+    root: Path,
+    needles: Needles,
+    progress: Callable[[int, int], None],
+    spared: Collection[Path] = (),
+) -> Searched:
+    """Searches the names and contents of all files below a folder, except ``spared`` paths."""
     texts = needles.texts
-    paths = sorted(p for p in root.rglob("*") if p.is_file() and not p.is_symlink())
+    files = (p for p in root.rglob("*") if p.is_file() and not p.is_symlink())
+    paths = sorted(p for p in files if not any(part in spared for part in (p, *p.parents)))
     found, unreadable, size = [], [], 0
     forms = list(dict.fromkeys([*needles.raw, *(form for text in texts for form in _forms(text))]))
     for number, path in enumerate(paths):

@@ -6,7 +6,6 @@ that card and a shop. Only the card's rows contain the keys of such pairs.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -15,19 +14,22 @@ from typing import Any
 
 import pyarrow as pa
 
+from tondo.app.erasure.inventory import Columns
+from tondo.app.erasure.scope import Scope
+from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform
 from tondo.features.algebra.view import event_ids
 from tondo.features.dtypes import DType, to_arrow
 from tondo.features.keys import key_bytes
-from tondo.features.library import Library
-from tondo.features.offline.ingest import dead_letter_table
+from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
 from tondo.features.outside.table import open_outside
-from tondo.features.sources import Entity, Source
+from tondo.features.sources import DEAD_LETTERS, Entity, Source
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_finished
 from tondo.features.stream.log import first_kept
 from tondo.features.subject import Subject
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 _EVENTS = 10_000
 
@@ -48,77 +50,116 @@ class SubjectEvents:
     @property
     def tables(self) -> tuple[str, str]:
         """The stream's lake table and its dead-letter table."""
-        return self.source.table, dead_letter_table(self.source).name
+        return self.source.table, dead_letter_name(self.source)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Survey:
     """What there is of an entity in an installation, for those who erase it.
 
-    ``keys`` are the keys to erase, by entity: the subject's own, and those of entities that include
-    it. ``changed`` are the source tables that have rows of it.
+    ``rows`` are its rows in the sources, and ``changed`` the tables that have some. ``undecided``
+    collects the names of places that have the key, but possibly as that of another entity.
+    ``unread`` says which logs of deleted streams could not be opened.
     """
 
-    platform: Platform
-    library: Library
-    subject: Subject
+    scope: Scope
     events: tuple[SubjectEvents, ...]
-    keys: Mapping[str, frozenset[bytes]]
+    rows: tuple[Mapping[str, Any], ...]
     changed: frozenset[str]
+    undecided: set[str]
+    unread: tuple[str, ...]
+    _keys: dict[str, frozenset[bytes]] = field(default_factory=dict)
+
+    @property
+    def platform(self) -> Platform:
+        """The installation."""
+        return self.scope.platform
+
+    def keys(self, view_id: str) -> frozenset[bytes]:
+        """The keys to erase from a view; from one without a definition, all that may be there."""
+        if view_id not in self._keys:
+            inventory = self.scope.inventory
+            versions = inventory.view_versions(view_id)
+            keys = set[bytes]() if versions else {self.scope.subject.key}
+            for view in versions or chain(*inventory.views.values()):
+                for columns in self.scope.lineage.keys_in(view.item):
+                    keys.update(self._keys_of(view.item.entity, columns))
+            self._keys[view_id] = frozenset(keys)
+        return self._keys[view_id]
+
+    def _keys_of(self, entity: Entity, columns: Sequence[str]) -> Iterator[bytes]:
+        """The keys of an entity that have the subject's key in these columns."""
+        types = dict(zip(entity.keys, entity.types, strict=True))
+        values = self.scope.subject.values_as([to_arrow(types[name]) for name in columns])
+        if values is not None:
+            own = dict(zip(columns, values, strict=True))
+            for row in ({},) if len(columns) == len(entity.keys) else self.rows:
+                if (key := _key_in(entity, {**row, **own})) is not None:
+                    yield key
 
 
-def surveyed(platform: Platform, library: Library, subject: Subject) -> Survey:
-    """Searches the tables of all sources and the logs of all streams.
+def surveyed(scope: Scope) -> Survey:
+    """Searches the tables and the logs of the sources in the scope.
 
     Raises Conflict while a file is only partly in a log.
     """
-    events = tuple(_events(platform, library, subject))
-    keys = defaultdict[str, set[bytes]](set, {subject.entity.name: {subject.key}})
-    relatives, changed = [e for e in library.entities() if subject.is_part_of(e)], set[str]()
-    inside, outside = _rows_inside(platform, library, subject), rows_outside(library, subject)
-    tables = ((address, _plain(rows)) for address, rows in chain(inside, outside))
-    for address, rows in chain(tables, (("", each.rows) for each in events)):
-        changed |= {address} - {""}
-        for entity in relatives:
-            keys[entity.name] |= {key for row in rows if (key := _key_in(entity, row)) is not None}
-    all_keys = {entity: frozenset(some) for entity, some in keys.items()}
-    return Survey(platform, library, subject, events, all_keys, frozenset(changed))
+    undecided, unread = set[str](), list[str]()
+    events = tuple(_events(scope, undecided, unread))
+    tables = [*_rows_inside(scope, undecided), *rows_outside(scope, undecided)]
+    rows = chain(*(_plain(rows) for _, rows in tables), *(each.rows for each in events))
+    changed = frozenset(name for name, _ in tables)
+    return Survey(scope, events, tuple(rows), changed, undecided, tuple(unread))
 
 
-def _rows_inside(
-    platform: Platform, library: Library, subject: Subject
-) -> Iterator[tuple[str, pa.Table]]:
+def _rows_inside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
     """The subject's rows in the lake's tables, with the table's name."""
-    if not platform.has_lake:
+    if not scope.platform.has_lake:
         return
-    lake = platform.lake()
-    for table in sorted({source.table for source in library.sources()} & set(lake.tables())):
-        for where in _ways(subject, lake.describe(table).schema):
+    lake = scope.platform.lake()
+
+    def rows_in(table: str, columns: Sequence[Columns]) -> Iterator[pa.Table]:
+        for where in _ways(scope.subject.within(columns), lake.describe(table).schema):
             for snapshot in _fullest(lake.history(table).snapshots):
-                rows = lake.scan(table, where=where, snapshot=snapshot)
-                if rows.num_rows:
-                    yield table, rows
+                if (rows := lake.scan(table, where=where, snapshot=snapshot)).num_rows:
+                    yield rows
+
+    for table in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
+        verdict = scope.lineage.table(table)
+        if verdict.erased and table in scope.lineage.sources:
+            yield from ((table, rows) for rows in rows_in(table, verdict.erased))
+        if verdict.undecided and next(rows_in(table, verdict.undecided), None) is not None:
+            undecided.add(table.removesuffix(DEAD_LETTERS))
 
 
-def rows_outside(library: Library, subject: Subject) -> Iterator[tuple[str, pa.Table]]:
+def rows_outside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
     """The subject's rows in tables that are only read, with the table's address.
 
     Raises Unavailable for a table that cannot be reached.
     """
-    for source in library.sources():
-        if source.at is not None:
-            schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
-            events = open_outside(source)
-            for where in _ways(subject, schema):
-                rows = events.scan(events.latest(), schema.names, where)
-                if rows.num_rows:
-                    yield source.table, rows
+    for versions in scope.inventory.sources.values():
+        source = versions[-1].item
+        if versions[-1].is_current and source.at is not None:
+            verdict = scope.lineage.table(source.table)
+            for rows in _read(source, scope.subject.within(verdict.erased)):
+                yield source.table, rows
+            if next(_read(source, scope.subject.within(verdict.undecided)), None) is not None:
+                undecided.add(source.table)
+
+
+def _read(source: Source, subject: Subject) -> Iterator[pa.Table]:
+    if not subject.columns:
+        return
+    schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
+    for where in _ways(subject, schema):
+        events = open_outside(source)
+        if (rows := events.scan(events.latest(), schema.names, where)).num_rows:
+            yield rows
 
 
 def _ways(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:
     """The conditions for the subject's rows, for each of its columns that a table has."""
-    for names in subject.ways(schema):
-        yield [Condition(n, "==", v) for n, v in zip(names, subject.values, strict=True)]
+    for names, values in subject.ways(schema).items():
+        yield [Condition(n, "==", v) for n, v in zip(names, values, strict=True)]
 
 
 def _fullest(snapshots: Sequence[Snapshot]) -> Iterator[int]:
@@ -151,13 +192,31 @@ def _fits(value: Any, dtype: DType) -> bool:
         return False
 
 
-def _events(platform: Platform, library: Library, subject: Subject) -> Iterator[SubjectEvents]:
-    for source in library.sources():
-        if source.stream is not None:
-            check_finished(platform.home.log / source.stream / "files")
-            log: Any = platform.event_log(source.stream, source.partitions)
-            with closing(log):
-                yield _events_in(log, source, subject)
+def _events(scope: Scope, undecided: set[str], unread: list[str]) -> Iterator[SubjectEvents]:
+    """The events in each stream that has some, or whose checkpoints may have the entity's state."""
+    platform, lineage = scope.platform, scope.lineage
+    for source, verdict in scope.streams():
+        is_read = lineage.reads_entity(source)
+        if not (is_read or verdict.erased or verdict.undecided):
+            continue
+        stream = str(source.stream)
+        folder, is_in_use = platform.home.log / stream, scope.is_in_use(source)
+        if is_in_use:
+            check_finished(folder / "files")
+        try:
+            log: Any = platform.event_log(stream, source.partitions)
+        except Conflict as error:
+            if is_in_use:
+                raise
+            unread.append(f"{error.what}: delete that log and {folder}, then erase again")
+            continue
+        with closing(log):
+            events = _events_in(log, source, scope.subject.within(verdict.erased))
+            unsure = scope.subject.within(verdict.undecided)
+            if lineage.has_column(source.table, unsure.columns):
+                undecided.update(source.table for _ in _events_in(log, source, unsure).rows)
+        if is_read or events.rows:
+            yield events
 
 
 def _events_in(log: Any, source: Source, subject: Subject) -> SubjectEvents:
@@ -177,7 +236,7 @@ def _events_in(log: Any, source: Source, subject: Subject) -> SubjectEvents:
 
 def _digests(source: Source, rows: Sequence[Mapping[str, Any]]) -> frozenset[bytes]:
     """The digests of the events' ids; ids of another type than declared are left out."""
-    if not source.id_columns:
+    if not source.id_columns or source.schema is None:
         return frozenset()
     kinds = {name: to_arrow(source.columns[name]) for name in source.id_columns}
     digests: set[bytes | None] = set()

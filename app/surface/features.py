@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any
@@ -164,25 +165,61 @@ def erase(
         list[str], typer.Option(metavar="K=V", help="A key column; repeat for all of them.")
     ],
     yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
+    across_projects: Annotated[
+        bool, typer.Option("--across-projects", help="Also erase in other projects that use it.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only list the affected projects and tables.")
+    ] = False,
+    include: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PLACE", help="An undecided place whose keys are this entity's."),
+    ] = None,
+    exclude: Annotated[
+        list[str] | None,
+        typer.Option(metavar="PLACE", help="An undecided place whose keys are another entity's."),
+    ] = None,
     project: ProjectOption = None,
     output: OutputOption = Output.table,
 ) -> None:
     """Erase all data about one entity and write a proof.
 
     Covers lake tables, event and prediction logs, the online store, training sets and caches.
-    If the platform runs, predictions continue, and all other work waits.
+    Other entities with the same key are left alone. If the platform runs, predictions continue,
+    and all other work waits.
     """
-    from tondo.app.api.starting import erase as erase_everywhere
+    from tondo.app.api.erasing import erase as erase_everywhere
     from tondo.app.erasure.job import subject_of
+    from tondo.app.erasure.scope import scope_of
 
-    definitions = library(project)
+    definitions, include, exclude = library(project), include or [], exclude or []
     with usage():
-        entity = platform().called("Entity", entity)
-        subject = subject_of(definitions, entity, pairs(key, "--key"))
+        name = platform().called("Entity", entity)
+        subject = subject_of(definitions, name, pairs(key, "--key"))
+        scope = scope_of(platform(), definitions, subject, include, exclude)
+    if dry_run:
+        planned = scope.data()
+        show_one(planned, output, lambda: _scope_text(planned))
+        return
+    options = {"--key": key, "--include": include, "--exclude": exclude}
+    options["--project"] = [] if project is None else [str(project)]
+    words = [word for flag, values in options.items() for value in values for word in (flag, value)]
+    command = ["tondo", "features", "erase", entity, *words, "--across-projects", *["--yes"] * yes]
+    scope.check(across_projects, f"Run: {shlex.join(command)}")
+    if any(scope.projects):
+        note(f"This affects {scope.named()}.")
     if not yes:
-        confirm(f"Erase {entity} {', '.join(key)} permanently?")
-    with progress(f"erase {entity}") as advance:
-        done = erase_everywhere(platform(), definitions, subject, advance)
+        confirm(f"Erase {name} {', '.join(key)} permanently?")
+    with progress(f"erase {name}") as advance:
+        done = erase_everywhere(
+            platform(),
+            definitions,
+            subject,
+            advance,
+            across_projects=across_projects,
+            include=include,
+            exclude=exclude,
+        )
     show_one(done, output, lambda: _erase_text(done))
     if not done["complete"]:
         raise typer.Exit(1)
@@ -215,6 +252,15 @@ def _ingest_text(done: dict[str, Any]) -> str:
     return f"{counted(done['rows'], 'row')} into {done['table']}{instead}{rejected}{known}"
 
 
+def _scope_text(scope: dict[str, Any]) -> str:
+    lines = [f"{name}: {', '.join(scope[name]) or 'none'}" for name in ("projects", "tables")]
+    if scope["undecided"]:
+        lines.append(f"undecided (use --include or --exclude): {', '.join(scope['undecided'])}")
+    if scope["acrossProjects"]:
+        lines.append("This erasure needs --across-projects.")
+    return "\n".join([*lines, "Nothing was erased."])
+
+
 def _erase_text(done: dict[str, Any]) -> str:
     proof = f"proof {done['erasure']} (tondo home, erasures/)"
     if done["nothingToDo"]:
@@ -232,6 +278,10 @@ def _erase_text(done: dict[str, Any]) -> str:
     for row in done.get("backups", ()):
         rows = "" if row["rows"] is None else f"{row['rows']:,} rows erased"
         lines.append(f"backup {row['backup']}: {', '.join(filter(None, (rows, row['left'])))}")
+    lines += [
+        f"related: entity {name} shares a key column with it; if it is the same, erase it too"
+        for name in done["related"]
+    ]
     lines += [f"remains: {remains}" for remains in done["remains"]]
     lines += [f"outside: {outside}" for outside in done["outside"]]
     return "\n".join([*lines, f"{done['rows']:,} rows, events and cells erased; {proof}"])

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -201,12 +201,10 @@ def making(parent: Path) -> Iterator[Path]:
         yield Path(folder)
 
 
-def erase_from_training_set(
-    folder: Path, subject: Subject, changed: Collection[str] = ()
-) -> Erased:
+def erase_from_training_set(folder: Path, subject: Subject, is_stale: bool = False) -> Erased:
     """Removes an entity's rows from a training set and marks the set as erased.
 
-    A set with features of other entities from a table with erased rows (``changed``) is marked too.
+    A set ``is_stale``, and is marked too, if features of other entities counted erased events.
     The mark is written first, and each file is replaced by a rename, so that after a crash the same
     call finishes the work. Raises DamagedData if the folder is not a training set.
     """
@@ -215,14 +213,8 @@ def erase_from_training_set(
     except (OSError, orjson.JSONDecodeError) as error:
         what = f"{folder} is not a training set: {error}"
         raise DamagedData(what, "Remove the folder.") from None
-    plan: ServicePlan = from_data(record["plan"])
-    roles = [view for view in plan.views if subject.is_part_of(view.view.entity)]
-    columns = [dict(zip(view.view.entity.keys, view.key_columns, strict=True)) for view in roles]
-    subject = subject.also(tuple(by_key[key] for key in subject.entity.keys) for by_key in columns)
     files = [folder / SPINE, folder / DATA]
-    touched = any(_holds(path, subject) for path in files) or any(
-        view.view.source.table in changed for view in plan.views if view not in roles
-    )
+    touched = is_stale or any(has_rows_of(path, subject) for path in files)
     if touched and not record.get("erased"):
         _write_record(folder, record | {"erased": True})
     spine, data = (erase_from_parquet(path, subject) for path in files)
@@ -234,7 +226,7 @@ def erase_from_training_set(
 
 def erase_from_parquet(path: Path, subject: Subject) -> Erased:
     """Removes an entity's rows from a Parquet file, if the file has the entity's key columns."""
-    if not _holds(path, subject):
+    if not has_rows_of(path, subject):
         return Erased(looked=1)
     partial, rows, size = path.with_suffix(".part"), 0, path.stat().st_size
     with (
@@ -249,7 +241,8 @@ def erase_from_parquet(path: Path, subject: Subject) -> Erased:
     return Erased(rows, 1, 1, size)
 
 
-def _holds(path: Path, subject: Subject) -> bool:
+def has_rows_of(path: Path, subject: Subject) -> bool:
+    """Whether a Parquet file has rows of an entity."""
     with pq.ParquetFile(path, pre_buffer=False) as file:
         ways = subject.ways(file.schema_arrow)
         names = list(dict.fromkeys(name for way in ways for name in way))

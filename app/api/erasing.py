@@ -1,0 +1,51 @@
+"""Erases an entity from an installation that may be running, and from its backups."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import Any
+
+from tondo.app.api.starting import _serve_all
+from tondo.app.backup.rewriting import erase_in_backups
+from tondo.app.erasure import job
+from tondo.app.erasure.proof import write_proof
+from tondo.app.erasure.scope import scope_of
+from tondo.app.lifecycle import up as lifecycle
+from tondo.app.platform.compose import Platform
+from tondo.features.library import Library
+from tondo.features.subject import Subject
+
+
+def erase(
+    platform: Platform,
+    library: Library,
+    subject: Subject,
+    report: lifecycle.Report,
+    *,
+    across_projects: bool = False,
+    include: Collection[str] = (),
+    exclude: Collection[str] = (),
+) -> dict[str, Any]:
+    """Erases an entity; see ``erasure.job.erase``. If the platform runs, predictions continue."""
+    scope = scope_of(platform, library, subject, include, exclude)
+    scope.check(across_projects)
+    proofs: list[dict[str, Any]] = []
+
+    def work(forget: Callable[[], None] | None = None) -> None:
+        proofs.append(job.clean(scope, report, forget))
+
+    if platform.cluster() is None:
+        with lifecycle.locked(platform, "tondo features erase"):
+            job.begin(scope)
+            work()
+    else:
+        job.begin(scope)  # it needs the control plane, which the restart stops
+        lifecycle.restart(platform, report, _serve_all, work)
+    job.finish(scope, proofs[0])
+    backups = erase_in_backups(platform, lambda home: job.clean(scope.at(home), report), report)
+    if not backups:
+        return proofs[0]
+    nothing = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backups)
+    proof = {**proofs[0], "backups": backups}
+    write_proof(platform.home.erasures, proof)
+    return {**proof, "nothingToDo": nothing}

@@ -1,0 +1,250 @@
+"""Every definition that was ever applied, with its project, and the views that each one reads."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Generic, NamedTuple, TypeVar
+
+from tondo.app.control.resources import DEFINITIONS, Resource, Stored
+from tondo.app.models.request import family_of
+from tondo.app.platform.compose import Platform
+from tondo.features.definitions import (
+    Definition,
+    Entity,
+    FeatureService,
+    FeatureView,
+    RequestView,
+    ServiceMember,
+    Source,
+    ViewRole,
+)
+from tondo.features.fingerprint import is_meaning
+from tondo.features.language.derivation import read_features
+from tondo.features.library import Library
+from tondo.features.plan import ServicePlan
+
+T = TypeVar("T")
+Columns = tuple[str, ...]
+_KINDS = (*DEFINITIONS, "Chain", "Deployment", "ModelFamily", "Monitor", "Project")
+
+
+@dataclass(frozen=True, slots=True)
+class Owned(Generic[T]):
+    """One version of a definition or resource; it is not current if it was replaced or deleted."""
+
+    item: T
+    project: str
+    is_current: bool
+
+
+class EntityId(NamedTuple):
+    """Identifies an entity. Its name alone does not: another project may reuse a deleted name."""
+
+    name: str
+    project: str
+
+
+@dataclass(frozen=True, slots=True)
+class Use:
+    """A project reads a view, and takes the keys of the view's entity from ``columns``."""
+
+    view: FeatureView
+    entity: EntityId
+    columns: Columns
+    project: str
+    is_current: bool
+
+
+class Inventory:
+    """All versions of all definitions, by stored name, the current ones last."""
+
+    def __init__(self, current: Sequence[Stored], former: Iterable[Resource]) -> None:
+        self.entities = defaultdict[str, list[Owned[Entity]]](list)
+        self.sources = defaultdict[str, list[Owned[Source]]](list)
+        self.views = defaultdict[str, list[Owned[FeatureView]]](list)
+        self.services = defaultdict[str, list[Owned[FeatureService]]](list)
+        self.monitors = defaultdict[str, list[Owned[Resource]]](list)
+        self.models = defaultdict[str, list[Owned[Resource]]](list)
+        """Model families and chains, by the name under which their predictions are logged."""
+        self._request_views = defaultdict[str, list[Owned[RequestView]]](list)
+        self._families = defaultdict[str, set[str]](set)
+        self._runs: dict[str, Resource] = {}
+        resources = [(resource, False) for resource in former]
+        resources += [(s.resource, True) for s in sorted(current, key=lambda s: s.updated_at)]
+        self._renamed = _renamed_projects(resources)
+        self.projects = {self._project(resource) for resource, _ in resources} - {""}
+        """All projects, including deleted ones."""
+        self.current_projects = {self._project(each.resource) for each in current} - {""}
+        for resource, is_current in resources:
+            self._add(resource, self._project(resource) or self.only_project or "", is_current)
+
+    @property
+    def only_project(self) -> str | None:
+        """The project that owns everything, or None if there are several."""
+        return None if len(self.projects) > 1 else next(iter(self.projects), "")
+
+    def add_library(self, library: Library, project: str) -> None:
+        """Adds definitions that may not be applied; new ones belong to ``project``."""
+        for definition in library.definitions():
+            versions = self._versions(definition)
+            is_applied = bool(versions) and versions[-1].is_current
+            if not (is_applied and versions[-1].item == definition):
+                owner = versions[-1].project if is_applied else project
+                versions.append(Owned(definition, owner, is_current=True))
+
+    def is_deleted(self, entity: EntityId) -> bool:
+        """Whether an entity no longer exists."""
+        versions = self.entities.get(entity.name, ())
+        return not any(each.is_current and each.project == entity.project for each in versions)
+
+    def view_use(self, view: Owned[FeatureView]) -> Use:
+        """How a view reads its own source."""
+        keys = view.item.entity.keys
+        return Use(view.item, self._entity_of(view), keys, view.project, view.is_current)
+
+    def join_uses(self, source: Owned[Source]) -> list[Use]:
+        """The views that a source is joined with."""
+        return [self._use(one.view, one.key_columns, source) for one in source.item.joined_views]
+
+    def service_uses(self, name: str) -> list[Use]:
+        """The views of every version of a service."""
+        uses: list[Use] = []
+        for service in self.services.get(name, ()):
+            roles = {each.role for each in service.item.views if isinstance(each, ViewRole)}
+            for member in service.item.views:
+                uses += (self._use(*read, service) for read in self._read_by(member, roles))
+        return uses
+
+    def model_uses(self, name: str) -> list[Use]:
+        """The views behind every version of a model family or chain, as uses of its project."""
+        return [
+            replace(use, project=model.project, is_current=use.is_current and model.is_current)
+            for model in self.models.get(name, ())
+            for service in self._services_of(model.item)
+            for use in self.service_uses(service)
+        ]
+
+    def plan_uses(self, plan: ServicePlan) -> list[Use]:
+        """The views of a compiled plan; each use is by the project of the view, if it is known."""
+        return [
+            replace(self.view_use(self._owned(part.view)), columns=part.key_columns)
+            for part in plan.views
+        ]
+
+    def model_projects(self, name: str) -> frozenset[str]:
+        """The projects that had a model family or chain of this name."""
+        return frozenset(each.project for each in self.models.get(name, ()))
+
+    def plan_projects(self, plan: ServicePlan) -> frozenset[str]:
+        """The project of a plan's service, else those of its views; empty if it is not known."""
+        if services := self.services.get(plan.name):
+            return frozenset({services[-1].project})
+        known = (part.view for part in plan.views if self.views.get(part.view.name))
+        return frozenset(self._owned(view).project for view in known)
+
+    def run_of(self, run_id: str) -> tuple[str, frozenset[str]]:
+        """The model family of a training run, and its project if that is known."""
+        run = self._runs.get(run_id)
+        family = family_of(run_id) if run is None else str(run.spec["model"])
+        project = "" if run is None else self._project(run)
+        return family, frozenset({project}) if project else self.model_projects(family)
+
+    def view_versions(self, view_id: str) -> list[Owned[FeatureView]]:
+        """The definitions behind ``name@fingerprint``; all of that name if none matches."""
+        name, _, fingerprint = view_id.partition("@")
+        versions = self.views.get(name, [])
+        return [each for each in versions if is_meaning(each.item, fingerprint)] or versions
+
+    def _project(self, resource: Resource) -> str:
+        name = resource.name if resource.kind == "Project" else resource.project
+        return self._renamed.get(name, name)
+
+    def _add(self, resource: Resource, project: str, is_current: bool) -> None:
+        spec, owned = resource.spec, Owned(resource, project, is_current)
+        if (definition := resource.definition) is not None:
+            self._versions(definition).append(Owned(definition, project, is_current))
+        elif resource.kind in ("Chain", "ModelFamily"):
+            self.models[spec.get("model") or resource.name].append(owned)
+        elif resource.kind == "Deployment":
+            self._families[spec.get("model") or spec["family"]].add(spec["family"])
+        elif resource.kind == "Monitor":
+            self.monitors[resource.name].append(owned)
+        elif resource.kind == "Run":
+            self._runs[resource.name] = resource
+
+    def _versions(self, definition: Definition) -> list[Owned[Any]]:
+        by_kind: dict[type, dict[str, Any]] = {
+            Entity: self.entities,
+            Source: self.sources,
+            FeatureView: self.views,
+            RequestView: self._request_views,
+            FeatureService: self.services,
+        }
+        versions: list[Owned[Any]] = by_kind[type(definition)][definition.name]
+        return versions
+
+    def _entity_of(self, view: Owned[FeatureView]) -> EntityId:
+        name = view.item.entity.name
+        owners = [each.project for each in self.entities.get(name, ())]
+        is_own = not owners or (not view.is_current and view.project in owners)
+        return EntityId(name, view.project if is_own else owners[-1])
+
+    def _owned(self, view: FeatureView, reader: str | None = None) -> Owned[FeatureView]:
+        """A view that a definition or plan contains, with the project that defined it."""
+        versions = self.views.get(view.name, [])
+        same = [each for each in versions if each.item == view] or versions
+        if not same:
+            return Owned(view, self.only_project or "", is_current=True)
+        own = [each for each in same if each.project == reader]
+        return replace((own or same)[-1], item=view)
+
+    def _use(self, view: FeatureView, columns: Columns, reader: Owned[Any]) -> Use:
+        former_reader = None if reader.is_current else reader.project
+        entity = self._entity_of(self._owned(view, former_reader))
+        return Use(view, entity, columns, reader.project, reader.is_current)
+
+    def _read_by(
+        self, member: ServiceMember, seen: set[str]
+    ) -> Iterator[tuple[FeatureView, Columns]]:
+        """The views behind a member of a service, except those with a name in ``seen``."""
+        if isinstance(member, ViewRole):
+            yield member.view, member.key_columns
+        elif isinstance(member, FeatureView):
+            yield member, member.entity.keys
+        elif isinstance(member, RequestView):
+            reads = (read for expr in member.features.values() for read in read_features(expr))
+            for read in (read for read in reads if ":" in read):
+                yield from self._read_by(read, seen)
+        elif (address := member.partition(":")[0]) not in seen:
+            name, is_pinned, _ = address.partition("@")
+            views = self.view_versions(address) if is_pinned else self.views.get(name, [])[-1:]
+            yield from ((each.item, each.item.entity.keys) for each in views)
+            for request in self._request_views.get(name, ()):
+                yield from self._read_by(request.item, seen | {address})
+
+    def _services_of(self, model: Resource) -> set[str]:
+        if model.kind == "ModelFamily":
+            return {model.spec["service"]}
+        parts = (part["model"] for part in model.spec["parts"])
+        families = {family for part in parts for family in self._families.get(part, ())}
+        versions = (each.item for family in families for each in self.models.get(family, ()))
+        return {each.spec["service"] for each in versions if each.kind == "ModelFamily"}
+
+
+def read_inventory(platform: Platform) -> Inventory:
+    """The inventory of an installation's catalog."""
+    with platform.catalog() as catalog:
+        former = [resource for kind in _KINDS for resource in catalog.replaced(kind)]
+        return Inventory(catalog.list(*_KINDS, "Run"), former)
+
+
+def _renamed_projects(resources: Sequence[tuple[Resource, bool]]) -> dict[str, str]:
+    """The present name of each project that was renamed in its folder, by its former name."""
+    projects = [each for each, _ in resources if each.kind == "Project" and each.origin]
+    latest = {project.origin: project.name for project in projects}
+    in_use = {
+        each.project for each, is_current in resources if is_current and each.kind in DEFINITIONS
+    }
+    return {each.name: latest[each.origin] for each in projects if each.name not in in_use}

@@ -1,0 +1,264 @@
+"""Decides which columns hold the keys of an entity, from the definitions alone.
+
+A column holds the entity's keys if a view, a join or a service looks the entity up by it. If
+another entity is looked up by it instead, it is that entity's. A column that nothing reads is the
+entity's if its project calls the entity's key by that name and has no other entity with such a key.
+Everything else is undecided, and only the operator can decide it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import chain
+
+from tondo.app.erasure.inventory import Columns, EntityId, Inventory, Owned, Use
+from tondo.features.definitions import Entity, FeatureView, Source
+from tondo.features.dtypes import DType
+from tondo.features.sources import DEAD_LETTERS
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """Whose keys the columns of a place hold: the entity's, another entity's, or nobody knows.
+
+    ``projects`` own the place; there are none if its owner is not known.
+    """
+
+    projects: frozenset[str] = frozenset()
+    erased: tuple[Columns, ...] = ()
+    undecided: tuple[Columns, ...] = ()
+    foreign: tuple[Columns, ...] = ()
+
+
+class Lineage:
+    """The verdicts for one entity.
+
+    ``choices`` decide undecided places by name: True if their keys are the entity's.
+    """
+
+    def __init__(self, inventory: Inventory, entity: Entity, choices: Mapping[str, bool]) -> None:
+        self.inventory, self._entity, self._choices = inventory, entity, choices
+        self.project = inventory.entities[entity.name][-1].project
+        """The project of the entity."""
+        self.sources = defaultdict[str, list[Owned[Source]]](list)
+        """All versions of all sources, by table."""
+        self._table_uses = defaultdict[str, list[Use]](list)
+        for source in chain(*inventory.sources.values()):
+            self.sources[source.item.table].append(source)
+            self._table_uses[source.item.table] += inventory.join_uses(source)
+        for view in chain(*inventory.views.values()):
+            self._table_uses[view.item.source.table].append(inventory.view_use(view))
+        services = map(inventory.service_uses, inventory.services)
+        readers = [*self._table_uses.values(), *services]
+        self._uses = [*chain(*readers, *map(inventory.model_uses, inventory.models))]
+        self._same = {EntityId(entity.name, self.project): entity.keys}
+        self.linked = set[EntityId]()
+        """Other entities that are looked up by the same column as this one somewhere."""
+        self._link(readers)
+        self._parts = self._find_parts(readers)
+        self._tables: dict[str, Verdict] = {}
+        self._names: dict[str, dict[Columns, bool]] = {}
+        self._follow()
+
+    def table(self, name: str) -> Verdict:
+        """The verdict for a table; dead letters share that of their source's table."""
+        name = name.removesuffix(DEAD_LETTERS)
+        return self._tables.get(name) or self.decide(name, (), frozenset())
+
+    def has_column(self, table: str, candidates: Iterable[Columns]) -> bool:
+        """Whether the sources of a table declare one of these keys, or may have it."""
+        schemas = [each.item.schema for each in self.sources.get(table, ())]
+        declared = [set(schema) for schema in schemas if schema is not None]
+        return any(
+            not declared or any(names.issuperset(columns) for names in declared)
+            for columns in candidates
+        )
+
+    def reads_entity(self, source: Source) -> bool:
+        """Whether a source, or one that it is joined with, can have rows of the entity."""
+        return self.has_column(source.table, self.table(source.table).erased) or any(
+            self.reads_entity(one.view.source) for one in source.joined_views
+        )
+
+    def keys_in(self, view: FeatureView) -> tuple[Columns, ...]:
+        """The key columns of a view's entity that hold the keys of this entity."""
+        return self._known(view).erased
+
+    def projects(self) -> set[str]:
+        """The projects that store the entity's keys or read its rows, or once did."""
+        readers = {use.project for use in self._uses if self.reads_entity(use.view.source)}
+        tables = (v for name, v in self._tables.items() if self.has_column(name, v.erased))
+        return {*self._names, *readers}.union(*(verdict.projects for verdict in tables))
+
+    def decide(
+        self,
+        place: str,
+        uses: Sequence[Use],
+        projects: frozenset[str],
+        types: Mapping[str, DType] | None = None,
+    ) -> Verdict:
+        """The verdict for a place of some projects, in whose columns ``uses`` look up entities."""
+        if not projects and self.inventory.only_project is not None:
+            projects = frozenset({self.project})
+        names = (self._names.get(project, {}) for project in projects or self._names)
+        candidates = dict.fromkeys(chain(*map(self._columns_of, uses), *names))
+        answers = {each: self._is_ours(each, uses, projects, types or {}) for each in candidates}
+        choice = self._choices.get(place)
+        answers = {each: choice if answer is None else answer for each, answer in answers.items()}
+        return Verdict(
+            projects,
+            erased=tuple(sorted(each for each, answer in answers.items() if answer)),
+            undecided=tuple(sorted(each for each, answer in answers.items() if answer is None)),
+            foreign=tuple(sorted(each for each, answer in answers.items() if answer is False)),
+        )
+
+    def decide_compiled(self, place: str, uses: Sequence[Use], projects: frozenset[str]) -> Verdict:
+        """The same for rows that one compiled plan made; it does not matter how old that is."""
+        return self.decide(place, [replace(use, is_current=True) for use in uses], projects)
+
+    def _link(self, readers: Sequence[Sequence[Use]]) -> None:
+        """Finds entities that share a column with this one, and those that are the same entity.
+
+        Within the project, that is a deleted entity (it was renamed), or one whose key has another
+        name (a role was mapped to it on purpose).
+        """
+        count = 0
+        while count != len(self._same):
+            count = len(self._same)
+            for uses in readers:
+                ever = {self._declared(use) for use in uses}
+                now = {self._declared(use) for use in uses if use.is_current}
+                for use in (use for use in uses if use.entity not in self._same):
+                    is_deleted = self.inventory.is_deleted(use.entity)
+                    # A view that was once bound to the wrong entity links nothing.
+                    if use.columns not in (ever if is_deleted else now if use.is_current else ()):
+                        continue
+                    keys = use.view.entity.keys
+                    is_same = is_deleted or set(keys) != set(self._entity.keys)
+                    if is_same and use.entity.project == self.project:
+                        self._same[use.entity] = keys
+                    else:
+                        self.linked.add(use.entity)
+
+    def _find_parts(self, readers: Sequence[Sequence[Use]]) -> dict[Columns, set[EntityId]]:
+        """The entities that a composite key is known to consist of, by their columns."""
+        parts: dict[Columns, set[EntityId]] = {}
+        for uses in readers:
+            for columns in filter(None, map(self._declared, uses)):
+                for use in (use for use in uses if set(use.columns) < set(columns)):
+                    parts.setdefault(use.columns, set()).add(use.entity)
+        return parts
+
+    def _follow(self) -> None:
+        """Decides all tables; each round follows the entity one view further."""
+        for _ in range(len(self.sources) + 2):
+            names: dict[str, dict[Columns, bool]] = {self.project: {self._entity.keys: True}}
+            for use in self._uses:
+                for columns in self._columns_of(use):
+                    known = names.setdefault(use.project, {})
+                    is_certain = use.is_current or use.project == self.project
+                    known[columns] = known.get(columns, False) or is_certain
+            before, self._names = (self._names, self._tables), names
+            self._tables = {table: self._decide_table(table) for table in self.sources}
+            if before == (self._names, self._tables):
+                return
+
+    def _decide_table(self, table: str) -> Verdict:
+        sources = self.sources[table]
+        types = {name: kind for each in sources for name, kind in (each.item.schema or {}).items()}
+        projects = frozenset(each.project for each in sources)
+        return self.decide(table, self._table_uses[table], projects, types)
+
+    def _declared(self, use: Use) -> Columns | None:
+        """The columns with the key, if a use is of the entity itself, in any of its versions."""
+        ours, keys = self._same.get(use.entity), use.view.entity.keys
+        if ours is None:
+            return None
+        if set(ours) <= set(keys):
+            return _renamed(ours, use)
+        return use.columns if len(keys) == len(ours) else None  # its key had another name
+
+    def _columns_of(self, use: Use) -> list[Columns]:
+        """The columns in which a use looks up the entity, alone or as part of a larger key."""
+        if (declared := self._declared(use)) is not None:
+            return [declared]
+        return [_renamed(keys, use) for keys in self._known(use.view).erased]
+
+    def _is_ours(
+        self,
+        columns: Columns,
+        uses: Sequence[Use],
+        projects: frozenset[str],
+        types: Mapping[str, DType],
+    ) -> bool | None:
+        """Whether columns hold the entity's keys; None if the definitions do not say."""
+        ours = [use for use in uses if columns in self._columns_of(use)]
+        rivals = [use for use in uses if self._is_rival(use, columns)]
+        if ours:
+            was_reassigned = _is_current(rivals) and not _is_current(ours)
+            return None if was_reassigned else True
+        if rivals:
+            return None if any(self._may_be_same(use.entity, columns) for use in rivals) else False
+        if not projects or not all(self._names.get(p, {}).get(columns) for p in projects):
+            return None
+        parts = (use for use in uses if set(use.columns) < set(columns))
+        if any(use.entity in self._parts.get(use.columns, ()) for use in parts):
+            return True
+        others = {entity.types for entity in self._entities_keyed_by(columns, projects)}
+        actual = tuple(types.get(name) for name in columns)
+        if others and None not in actual and (actual in others) != (actual == self._entity.types):
+            return actual not in others
+        return None if others else True
+
+    def _is_rival(self, use: Use, columns: Columns) -> bool:
+        """Whether a use looks up another entity by these columns."""
+        if use.entity in self._same:
+            return False
+        foreign = (_renamed(keys, use) for keys in self._known(use.view).foreign)
+        return self._competes(use.entity, use.columns, columns) or columns in foreign
+
+    def _competes(self, entity: EntityId, keys: Columns, columns: Columns) -> bool:
+        """Whether another entity's key is in these columns, and is not just a part of this key."""
+        if not set(keys) < set(columns):
+            return set(keys) == set(columns)
+        return entity.project != self.project or entity not in self._parts.get(keys, {entity})
+
+    def _may_be_same(self, entity: EntityId, columns: Columns) -> bool:
+        """Whether another entity of the project may only be another name for this one."""
+        return entity.project == self.project and (
+            entity in self.linked
+            or self.inventory.is_deleted(entity)
+            or columns != self._entity.keys
+        )
+
+    def _entities_keyed_by(self, columns: Columns, projects: Collection[str]) -> Iterator[Entity]:
+        """The other entities that these projects define or look up with such key columns."""
+        for each in chain(*self.inventory.entities.values()):
+            entity = EntityId(each.item.name, each.project)
+            is_other = each.project in projects and entity not in self._same
+            if is_other and self._competes(entity, each.item.keys, columns):
+                yield each.item
+        for use in self._uses:
+            is_other = use.project in projects and use.entity not in self._same
+            if is_other and self._competes(use.entity, use.columns, columns):
+                yield use.view.entity
+
+    def _known(self, view: FeatureView) -> Verdict:
+        """The verdict so far for a view's table, limited to the key columns of the view."""
+        verdict, keys = self._tables.get(view.source.table, Verdict()), set(view.entity.keys)
+        return Verdict(
+            erased=tuple(columns for columns in verdict.erased if keys.issuperset(columns)),
+            foreign=tuple(columns for columns in verdict.foreign if keys.issuperset(columns)),
+        )
+
+
+def _renamed(keys: Columns, use: Use) -> Columns:
+    """The columns from which a use takes these keys of its view's entity."""
+    columns = dict(zip(use.view.entity.keys, use.columns, strict=True))
+    return tuple(columns[key] for key in keys)
+
+
+def _is_current(uses: Iterable[Use]) -> bool:
+    return any(use.is_current for use in uses)

@@ -1,0 +1,34 @@
+"""Tells projects of an erasure that crosses them: in their history, and with an alert."""
+
+from __future__ import annotations
+
+import zlib
+
+from tondo.app.control.alert_book import AlertBook
+from tondo.app.control.alerts import Alert
+from tondo.app.erasure.scope import Scope
+from tondo.app.platform.client import control, whoami
+
+
+def notify_projects(scope: Scope, erasure: str) -> None:
+    """Notifies each affected project once of the erasure with this id, without naming the key."""
+    if not scope.crosses_projects:
+        return
+    platform, actor = scope.platform, whoami()
+    what = f"erasure {erasure} of one {scope.subject.entity.name}"
+    for project in sorted(scope.inventory.current_projects.intersection(scope.projects)):
+        with platform.catalog() as catalog:
+            events = catalog.events("Project", project)
+        if all(event.data.get("order") != what for event in events):
+            note = {"kind": "Project", "name": project, "action": "order", "what": what}
+            with control(platform, "tondo features erase") as commands:
+                commands.ask("note", {**note, "actor": actor})
+        alert = Alert(
+            f"Project/{project}",
+            "erasure",
+            f"{actor} started {what}, which includes its data in this project",
+            f"Run: tondo describe Project/{project}",
+            version=zlib.crc32(erasure.encode()),  # the book tells each version once
+        )
+        has_receiver = platform.settings.alerts.has_receiver
+        AlertBook(platform.home.alerts).tell(alert, platform.clock.now(), deliver=has_receiver)

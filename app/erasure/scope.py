@@ -1,0 +1,235 @@
+"""What an erasure covers: the affected projects, and a verdict for every place."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import chain
+from pathlib import Path
+from typing import Any
+
+from tondo.app.erasure.inventory import Inventory, read_inventory
+from tondo.app.erasure.lineage import Lineage, Verdict
+from tondo.app.errors import BadInput, Conflict, DamagedData
+from tondo.app.platform.compose import Platform
+from tondo.app.store.prediction_table import family_table
+from tondo.app.store.served_log import plans_behind
+from tondo.features.library import Library
+from tondo.features.naming import did_you_mean
+from tondo.features.offline.training_set import RECORD, load_training_set
+from tondo.features.plan import ServicePlan
+from tondo.features.serial import from_data
+from tondo.features.sources import Source
+from tondo.features.subject import Subject
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
+
+_NO_PROJECT = "(no project)"
+
+
+@dataclass(frozen=True)
+class Scope:
+    """The places of an installation that an erasure of ``subject`` changes, and those it spares."""
+
+    platform: Platform
+    subject: Subject
+    lineage: Lineage
+    _predictions: dict[tuple[str, str, int], Verdict] = field(default_factory=dict)
+
+    @property
+    def inventory(self) -> Inventory:
+        """All definitions, current and former."""
+        return self.lineage.inventory
+
+    def at(self, platform: Platform) -> Scope:
+        """The same scope in another copy of the installation, such as a backup."""
+        return replace(self, platform=platform, _predictions={})
+
+    @cached_property
+    def projects(self) -> list[str]:
+        """The affected projects, sorted; "" stands for resources without a project."""
+        folders = chain(
+            (verdict for _, _, verdict in self.training_sets()), dict(self.runs()).values()
+        )
+        owners = (verdict.projects for verdict in folders if verdict.erased)
+        return sorted(self.lineage.projects().union(*owners))
+
+    @property
+    def crosses_projects(self) -> bool:
+        """Whether it affects several projects, or another one than the caller works in."""
+        here = {self.platform.project} & self.inventory.current_projects
+        return len({*self.projects, *here}) > 1
+
+    def check(self, across_projects: bool, hint: str = "Pass across_projects=True.") -> None:
+        """Raises Conflict if the erasure crosses projects and that was not asked for."""
+        if self.crosses_projects and not across_projects:
+            what = f"erasing this {self.subject.entity.name} changes the data of {self.named()}"
+            raise Conflict(f"{what}. Nothing was erased", hint)
+
+    def named(self) -> str:
+        """The affected projects as text, such as ``projects ann, bob``."""
+        names = ", ".join(project or _NO_PROJECT for project in self.projects)
+        return f"project{'s' * (len(self.projects) > 1)} {names}"
+
+    def data(self) -> dict[str, Any]:
+        """What the definitions say about the scope, without reading any rows."""
+        lineage = self.lineage
+        tables = {name: lineage.table(name) for name in sorted(lineage.sources)}
+        return {
+            "entity": self.subject.entity.name,
+            "projects": [project for project in self.projects if project],
+            "acrossProjects": self.crosses_projects,
+            "tables": [name for name, v in tables.items() if lineage.has_column(name, v.erased)],
+            "undecided": [n for n, v in tables.items() if lineage.has_column(n, v.undecided)],
+        }
+
+    def is_spared(self, verdict: Verdict) -> bool:
+        """Whether a place is known to be another project's or another entity's."""
+        is_elsewhere = bool(verdict.projects) and verdict.projects.isdisjoint(self.projects)
+        return not verdict.erased and (is_elsewhere or bool(verdict.foreign))
+
+    def streams(self) -> Iterator[tuple[Source, Verdict]]:
+        """The sources with a stream, and the last source of each log that has none any more."""
+        sources = [each for each in chain(*self.inventory.sources.values()) if each.item.stream]
+        current = {each.item.name: each.item for each in sources if each.is_current}
+        in_use = {source.stream for source in current.values()}
+        former = {str(s.item.stream): s.item for s in sources if s.item.stream not in in_use}
+        logs = self.platform.home.log
+        for source in (*current.values(), *(s for n, s in former.items() if (logs / n).exists())):
+            yield source, self.lineage.table(source.table)
+
+    def is_in_use(self, source: Source) -> bool:
+        """Whether a source is a current definition."""
+        versions = self.inventory.sources.get(source.name, ())
+        return any(each.is_current and each.item.stream == source.stream for each in versions)
+
+    def log(self, table: str) -> Verdict:
+        """The verdict for a table of predictions as a whole; ``prediction`` has that for a row."""
+        models = self._models_by_log.get(table) or self._models_by_log.get(family_table(table), [])
+        uses = [use for model in models for use in self.inventory.model_uses(model)]
+        projects = frozenset[str]().union(*map(self.inventory.model_projects, models))
+        return self.lineage.decide(table, uses, projects)
+
+    def prediction(self, table: str, family: str, version: int, service: str) -> Verdict:
+        """The verdict for the predictions of one model version, by the plan in its package."""
+        key = (table, family, version)
+        if key not in self._predictions:
+            inventory, lineage = self.inventory, self.lineage
+            projects = inventory.model_projects(family)
+            if plans := self._plans(family, version):
+                uses = [use for plan in plans for use in inventory.plan_uses(plan)]
+                projects = projects or inventory.plan_projects(plans[0])
+                self._predictions[key] = lineage.decide_compiled(table, uses, projects)
+            else:
+                uses = inventory.model_uses(family) or inventory.service_uses(service)
+                projects = projects or frozenset(use.project for use in uses)
+                self._predictions[key] = lineage.decide(table, uses, projects)
+        return self._predictions[key]
+
+    def training_sets(self) -> Iterator[tuple[Path, ServicePlan, Verdict]]:
+        """The folder, plan and verdict of each training set."""
+        for record in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD}")):
+            folder = record.parent
+            plan: ServicePlan = from_data(load_training_set(folder).plan)
+            uses, projects = self.inventory.plan_uses(plan), self.inventory.plan_projects(plan)
+            yield folder, plan, self.lineage.decide_compiled(folder.name, uses, projects)
+
+    def runs(self) -> Iterator[tuple[Path, Verdict]]:
+        """The folder and verdict of each training run."""
+        for folder in sorted(self.platform.home.training.glob("*/")):
+            family, projects = self.inventory.run_of(folder.name)
+            uses = self.inventory.model_uses(family)
+            yield folder, self.lineage.decide(folder.name, uses, projects)
+
+    def view(self, view_id: str) -> Verdict:
+        """The verdict for a view in an online store, by ``name@fingerprint``."""
+        versions = self.inventory.view_versions(view_id)
+        if not versions:
+            return self.lineage.decide(view_id, (), frozenset())
+        tables = (self.lineage.table(each.item.source.table) for each in versions)
+        return Verdict(
+            frozenset(each.project for each in versions),
+            erased=tuple(keys for each in versions for keys in self.lineage.keys_in(each.item)),
+            foreign=tuple(columns for table in tables for columns in table.foreign),
+        )
+
+    def reads_entity(self, view_id: str) -> bool:
+        """Whether a view may have counted the entity's events; one that is not known may."""
+        versions = self.inventory.view_versions(view_id)
+        return not versions or any(self.lineage.reads_entity(v.item.source) for v in versions)
+
+    def counts_entity(self, statistics: Path) -> bool:
+        """Whether a file with statistics of a view, or with drift, may reflect the entity."""
+        if statistics.suffix != ".drift":
+            return self.reads_entity(statistics.stem)
+        monitors = [each.item.spec for each in self.inventory.monitors.get(statistics.stem, ())]
+        for monitor in monitors:
+            family = monitor["family"]
+            uses = self.inventory.model_uses(family)
+            verdict = self.lineage.decide(family, uses, self.inventory.model_projects(family))
+            is_by_key = any(monitor.get("segment") in columns for columns in verdict.erased)
+            if is_by_key or any(self.lineage.reads_entity(use.view.source) for use in uses):
+                return True
+        return not monitors
+
+    @cached_property
+    def _models_by_log(self) -> dict[str, list[str]]:
+        """Families whose names differ only in punctuation share a table."""
+        models = defaultdict[str, list[str]](list)
+        for name in self.inventory.models:
+            models[table_name(name)].append(name)
+        return models
+
+    def _plans(self, family: str, version: int) -> list[ServicePlan]:
+        with suppress(DamagedData), self.platform.gallery() as gallery:
+            return plans_behind(self.platform.artifacts(), gallery, (family, version))
+        return []
+
+
+def scope_of(
+    platform: Platform,
+    library: Library,
+    subject: Subject,
+    include: Collection[str] = (),
+    exclude: Collection[str] = (),
+) -> Scope:
+    """The scope of an erasure; finding it changes nothing.
+
+    ``include`` and ``exclude`` name undecided places whose keys are, or are not, the entity's.
+    Raises BadInput for other names.
+    """
+    inventory = read_inventory(platform)
+    applied = [each for each in inventory.entities.get(subject.entity.name, ()) if each.is_current]
+    inventory.add_library(library, applied[-1].project if applied else inventory.only_project or "")
+    scope = Scope(platform, subject, Lineage(inventory, subject.entity, {}))
+    if not (include or exclude):
+        return scope
+    if both := sorted({*include} & {*exclude}):
+        raise BadInput(f"{both[0]} is both included and excluded", "Choose one of the two.")
+    choices = dict.fromkeys(include, True) | dict.fromkeys(exclude, False)
+    undecided = _undecided_places(scope)
+    for name in (name for name in choices if name not in undecided):
+        hint = did_you_mean(name, undecided, "undecided places") if undecided else "Leave it out."
+        raise BadInput(f"{name!r} is not an undecided place", hint)
+    return Scope(platform, subject, Lineage(inventory, subject.entity, choices))
+
+
+def _undecided_places(scope: Scope) -> list[str]:
+    """The names of all places for which the operator may have to decide."""
+    platform = scope.platform
+    tables = {*scope.lineage.sources, *platform.tables()}
+    # Predictions are decided row by row, so any log may have undecided ones.
+    names = [n for n in tables if n.startswith(LOG_PREFIX) or scope.lineage.table(n).undecided]
+    names += [folder.name for folder, _, verdict in scope.training_sets() if verdict.undecided]
+    names += [folder.name for folder, verdict in scope.runs() if verdict.undecided]
+    names += [view for view in online_views(platform) if scope.view(view).undecided]
+    return sorted(names)
+
+
+def online_views(platform: Platform) -> list[str]:
+    """The views in the online store; does not create an embedded store."""
+    if platform.settings.online.store == "embedded" and not platform.home.online.exists():
+        return []
+    return list(platform.online().views())

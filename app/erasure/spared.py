@@ -1,0 +1,68 @@
+"""The files in the home that belong to other projects or entities, where the key is theirs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from tondo.app.erasure.scope import Scope
+from tondo.app.platform.home import Home
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX
+from tondo.training.artifacts import LocalArtifacts
+
+
+def spared_paths(scope: Scope) -> set[Path]:
+    """The files and folders that the final search skips."""
+    return {*_tables(scope), *_streams(scope), *_views(scope), *_training(scope), *_models(scope)}
+
+
+def _tables(scope: Scope) -> Iterator[Path]:
+    home = scope.platform.home
+    for name in scope.platform.tables():
+        is_log = name.startswith(LOG_PREFIX)
+        if scope.is_spared(scope.log(name) if is_log else scope.lineage.table(name)):
+            yield from _table_folders(home, name)
+    yield from (log for log in home.spool.glob("*/") if scope.is_spared(scope.log(log.name)))
+
+
+def _table_folders(home: Home, table: str) -> tuple[Path, Path]:
+    """PyIceberg used to add ``.db`` to the folder of a namespace."""
+    namespace, _, name = table.rpartition(".")
+    return home.lake / namespace / name, home.lake / f"{namespace}.db" / name
+
+
+def _streams(scope: Scope) -> Iterator[Path]:
+    home = scope.platform.home
+    for source, verdict in scope.streams():
+        if scope.is_spared(verdict):
+            yield from (top / str(source.stream) for top in (home.log, home.stream, home.snapshots))
+
+
+def _views(scope: Scope) -> Iterator[Path]:
+    home = scope.platform.home
+    for path in (*home.online.glob("*@*"), *home.outage.glob("*@*")):
+        name, _, rest = path.name.partition("@")
+        if scope.is_spared(scope.view(f"{name}@{rest.partition('.')[0]}")):
+            yield path
+    yield from (path for path in home.statistics.glob("*") if not scope.counts_entity(path))
+
+
+def _training(scope: Scope) -> Iterator[Path]:
+    yield from (folder for folder, _, verdict in scope.training_sets() if scope.is_spared(verdict))
+    yield from (folder for folder, verdict in scope.runs() if scope.is_spared(verdict))
+
+
+def _models(scope: Scope) -> Iterator[Path]:
+    """Packages, whose categories can be keys, and the checks of services' served values."""
+    home, inventory = scope.platform.home, scope.inventory
+    artifacts = LocalArtifacts(home.artifacts)
+    with scope.platform.gallery() as gallery:
+        for family in gallery.families():
+            uses, projects = inventory.model_uses(family), inventory.model_projects(family)
+            if scope.is_spared(scope.lineage.decide(family, uses, projects)):
+                digests = (version.digest.partition("/")[0] for version in gallery.list(family))
+                yield from map(artifacts.place, digests)
+    for name, versions in inventory.services.items():
+        projects = frozenset(each.project for each in versions)
+        if scope.is_spared(scope.lineage.decide(name, inventory.service_uses(name), projects)):
+            yield home.checks / f"{name}.json"
