@@ -37,7 +37,10 @@ def backup(
     from tondo.app.platform.change_record import PLATFORM, on_record
 
     existing_home(platform())
-    attempt = on_record(platform(), PLATFORM, "backup", "back up", folder, required=False)
+    # Erasures find backups through this record, from whichever folder they are run.
+    is_relative = not is_stored(folder) and not on_disk(folder).is_absolute()
+    place = str(on_disk(folder).absolute()) if is_relative else folder
+    attempt = on_record(platform(), PLATFORM, "backup", "back up", place, required=False)
     with attempt, progress("backup", in_logs=True) as advance:
         if is_stored(folder):
             made = back_up_to(platform(), folder, keep, advance)
