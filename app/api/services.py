@@ -5,10 +5,11 @@ from __future__ import annotations
 import math
 
 from tondo.app.errors import DamagedData, TondoError, Unavailable
+from tondo.app.lifecycle.service_health import running_services
 from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.cluster import Cluster, connected
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.services import GATEWAY, SERVICES, Service, set_started, started_services
+from tondo.app.platform.services import GATEWAY, Service, set_started, started_services
 
 _RESUME_TIMEOUT_S = 300.0
 """``tondo up`` must return even if the cluster has no room for the gateway."""
@@ -50,7 +51,7 @@ def stop_service(platform: Platform, service: Service) -> None:
 
 def replace_running_services(platform: Platform, cluster: Cluster) -> None:
     """Replaces the processes of the services that are running. Raises Unavailable."""
-    for service in _running_services():
+    for service in running_services():
         set_started(platform.home, service, True)  # earlier releases kept no record
         _deploy(platform, cluster, service)
 
@@ -67,7 +68,7 @@ def resume_services(platform: Platform) -> list[str]:
     if not services:
         return []
     cluster = connected(platform.cluster())
-    running = _running_services()
+    running = running_services()
     return [_resume(platform, cluster, each) for each in services if each not in running]
 
 
@@ -78,22 +79,6 @@ def _resume(platform: Platform, cluster: Cluster, service: Service) -> str:
         retry = f"Once that is fixed, run: {service.command} start"
         return f"warning: the {service.title} is down: {error.what}. {retry}"
     return f"started the {service.title}"
-
-
-def _running_services() -> list[Service]:
-    """The services that have at least one running replica."""
-    from ray import serve
-
-    applications = serve.status().applications
-    return [
-        service
-        for service in SERVICES
-        if service.application in applications
-        and any(
-            deployment.replica_states.get("RUNNING")
-            for deployment in applications[service.application].deployments.values()
-        )
-    ]
 
 
 def _deploy(

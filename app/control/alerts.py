@@ -17,7 +17,7 @@ FAST = 14.4
 """The burn rate that raises an alert: one hour of it uses 2% of the error budget."""
 
 
-OutageKind = Literal["replicas", "store", "stream", "catalog", "door", "disk"]
+OutageKind = Literal["replicas", "store", "stream", "catalog", "door", "disk", "service"]
 """The kinds of alerts on parts of the platform itself."""
 AutomationKind = Literal["materialization", "training"]
 """The kinds of alerts on work that a schedule or rule started."""

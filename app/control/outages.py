@@ -11,10 +11,11 @@ from tondo.app.control.resources import Resource
 
 ONLINE_STORE, PREDICTORS = "Platform/online-store", "Platform/predictors"
 CATALOG, FRONT_DOOR, DISK = "Platform/catalog", "Platform/front-door", "Platform/disk"
+SERVICES = "Platform/services"
 """What alerts call the parts that are no resources."""
 CHECKS = "Platform/checks"
 """What alerts call the control loop's own checks."""
-PARTS = (ONLINE_STORE, PREDICTORS, CATALOG, FRONT_DOOR, DISK, CHECKS)
+PARTS = (ONLINE_STORE, PREDICTORS, CATALOG, FRONT_DOOR, DISK, SERVICES, CHECKS)
 KINDS = get_args(OutageKind)
 _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
     "door": (FRONT_DOOR, "door", "No request is answered until it is back. Run: tondo status"),
@@ -22,6 +23,7 @@ _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
     "predictors": (PREDICTORS, "replicas", "Ray Serve replaces replicas. Run: tondo status"),
     "catalog": (CATALOG, "catalog", "Other tools read old tables. Run: tondo lake publish"),
     "store": (ONLINE_STORE, "store", "Answers lack features. Run: tondo doctor"),
+    "services": (SERVICES, "service", "To start what is missing, run: tondo up"),
 }
 """What to tell for each field of Stopped, the most urgent first."""
 
@@ -33,7 +35,7 @@ class Stopped:
     An empty text means that a part works, ``Unknown`` that its check has no result.
 
     ``catalog`` says why the company's catalog is out of date, ``door`` why no request of clients is
-    answered, and ``disk`` how little room is left.
+    answered, ``disk`` how little room is left, and ``services`` which optional ones are down.
     """
 
     store: str | Unknown = ""
@@ -42,6 +44,7 @@ class Stopped:
     catalog: str | Unknown = ""
     door: str | Unknown = ""
     disk: str | Unknown = ""
+    services: str | Unknown = ""
 
 
 def streams_in(resources: Iterable[Resource]) -> dict[str, Resource]:

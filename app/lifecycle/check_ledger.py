@@ -22,6 +22,7 @@ _CHECKED: Mapping[str, str] = {
     "catalog": "the external catalog",
     "data": "data expectations",
     "disk": "free disk space",
+    "service": "the gateway and the MLflow server",
     "door": "the HTTP port",
     "drift": "drift",
     "materialization": "scheduled materializations",

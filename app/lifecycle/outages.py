@@ -12,6 +12,7 @@ from tondo.app.control.alerts import NOT_YET, Unknown
 from tondo.app.control.outages import Stopped, streams_in
 from tondo.app.control.plane import stream_actors
 from tondo.app.lifecycle.background_check import BackgroundCheck, Timing, refresh
+from tondo.app.lifecycle.service_health import ServiceCheck
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE
 from tondo.app.store.published_tables import PublishedTables
@@ -51,6 +52,7 @@ class Outages:
             "catalog": self._catalog,
             "door": self._door,
             "disk": self._disk,
+            "services": ServiceCheck(platform),
         }
         self._checks = {
             name: BackgroundCheck(check, platform.clock, _TIMING) for name, check in parts.items()

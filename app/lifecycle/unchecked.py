@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.control.outages import CHECKS, FRONT_DOOR, ONLINE_STORE, PREDICTORS
+from tondo.app.control.outages import CHECKS, FRONT_DOOR, ONLINE_STORE, PREDICTORS, SERVICES
 from tondo.app.lifecycle.check_ledger import read_checks
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
@@ -21,6 +21,7 @@ _FOR_TEAMS = {
     FRONT_DOOR: "the HTTP port does not answer",
     ONLINE_STORE: "the online store does not answer, so predictions lack features",
     PREDICTORS: "a replica has ended or does not answer",
+    SERVICES: "the GenAI Gateway or the MLflow server is down",
 }
 """What teams see of the problems that affect them all. The details may be of other projects."""
 _STATUS = "Run: tondo status"

@@ -10,7 +10,7 @@ pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(900
 CHAT = {"model": "echo", "messages": [{"role": "user", "content": "hi"}]}
 
 
-def test_services_come_back_after_a_crash_and_a_broken_one_is_reported(tmp_path):
+def test_services_come_back_after_a_crash(tmp_path):
     """A gateway that cannot start must not take the platform or MLflow with it."""
     with installed(tmp_path) as platform:
 

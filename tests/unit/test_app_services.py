@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from tondo.app.api.services import resume_services
+from tondo.app.control.alerts import Unknown
+from tondo.app.control.outages import Stopped, part_findings
+from tondo.app.lifecycle.service_health import ServiceCheck
 from tondo.app.platform.compose import open_platform
 from tondo.app.platform.services import GATEWAY, MLFLOW, set_started, started_services
+from tondo.features.durations import MINUTE
+from tondo.features.testing import ManualClock
 from tondo.genai_gateway.on_ray import APP
 
 
@@ -25,6 +32,23 @@ def test_a_damaged_record_is_reported_and_does_not_stop_the_platform(tondo):
     platform.home.services.write_text("{")
     (line,) = resume_services(platform)
     assert "services.json is damaged" in line
+
+
+def test_a_service_that_stays_down_raises_an_alert(tondo):
+    """It may still be starting at first, and after a restart of the control actor."""
+    platform = replace(open_platform(), clock=ManualClock())
+    running = [MLFLOW]
+    check = ServiceCheck(platform, lambda: running)
+    assert check() == ""
+    set_started(platform.home, GATEWAY, True)
+    set_started(platform.home, MLFLOW, True)
+    assert check() == Unknown()
+    platform.clock.advance(2 * MINUTE)
+    (alert,) = part_findings(Stopped(services=check()))["service"]
+    assert alert.text == "the GenAI Gateway is down"
+    assert ServiceCheck(platform, lambda: running)() == Unknown()
+    running.append(GATEWAY)
+    assert check() == ""
 
 
 def test_the_gateway_is_looked_for_under_its_real_name():

@@ -117,6 +117,10 @@ FAULTS = {
         "unit/test_app_audit::test_a_record_that_is_gone_is_missed",
     ],
     "a backup is damaged": ["unit/test_app_backup::test_a_damaged_backup_changes_nothing"],
+    "the gateway or the MLflow server does not start": [
+        "scenarios/test_services_come_back::test_services_come_back_after_a_crash",
+        "unit/test_app_services::test_a_service_that_stays_down_raises_an_alert",
+    ],
     "a language model fails": [
         "integration/test_gateway_upstream_failures::test_another_target_answers"
     ],

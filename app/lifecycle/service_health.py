@@ -1,0 +1,49 @@
+"""Checks that the optional services that were started are running."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from tondo.app.control.alerts import Unknown
+from tondo.app.platform.compose import Platform
+from tondo.app.platform.services import SERVICES, Service, started_services
+from tondo.features.durations import MINUTE
+
+_GRACE = 2 * MINUTE
+"""``tondo up`` starts the services last, and Serve needs a while to replace a replica."""
+
+
+def running_services() -> list[Service]:
+    """The services that have a running replica. This process must be connected to the cluster."""
+    from ray import serve
+
+    running = {
+        name
+        for name, application in serve.status().applications.items()
+        if any(each.replica_states.get("RUNNING") for each in application.deployments.values())
+    }
+    return [service for service in SERVICES if service.application in running]
+
+
+class ServiceCheck:
+    """Says which services are down, or returns an empty string if all are running."""
+
+    def __init__(
+        self, platform: Platform, running: Callable[[], Collection[Service]] = running_services
+    ) -> None:
+        self._platform, self._running = platform, running
+        self._down_since: dict[Service, int] = {}
+
+    def __call__(self) -> str | Unknown:
+        """The result now; ``Unknown`` while a service may still be starting."""
+        now, started = self._platform.clock.now(), started_services(self._platform.home)
+        running = self._running() if started else ()
+        self._down_since = {
+            service: self._down_since.get(service, now)
+            for service in started
+            if service not in running
+        }
+        overdue = [each for each, since in self._down_since.items() if now - since >= _GRACE]
+        if self._down_since and not overdue:
+            return Unknown()
+        return "; ".join(f"the {service.title} is down" for service in overdue)
