@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from queue import Empty, SimpleQueue
@@ -11,11 +11,14 @@ from typing import Any, TypeVar
 
 from tondo.app.control.policies import deployed_models, services_of
 from tondo.app.control.resources import Stored
+from tondo.app.errors import DamagedData
 from tondo.app.lifecycle.next_step import views_to_materialize
 from tondo.app.lifecycle.processes import memory_of, processes_of
+from tondo.app.lifecycle.service_health import running_services
 from tondo.app.platform.cluster import NAMESPACE, Cluster, connect, read_cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.other_nodes import without_home
+from tondo.app.platform.services import Service, started_services
 from tondo.features.library import Library
 from tondo.serving.arms.split import CURRENT
 from tondo.serving.capacity.dedicated_replicas import Own
@@ -58,7 +61,7 @@ class Live:
     ``streams`` has the health of each worker that answered. ``serving`` has the state of each of
     Serve's shared applications and the number of its running replicas, by place; ``own`` has the
     dedicated replicas of models, ``api`` the state of the control API, and ``apart`` the nodes with
-    disks of their own.
+    disks of their own. ``services`` are the optional ones that run, or None if that is unknown.
     """
 
     actors: Mapping[str, str]
@@ -69,6 +72,7 @@ class Live:
     own: Mapping[str, Own] = field(default_factory=dict)
     api: str = ""
     apart: frozenset[str] = frozenset()
+    services: Collection[Service] | None = ()
 
 
 def status(platform: Platform) -> list[Row]:
@@ -90,6 +94,7 @@ def status(platform: Platform) -> list[Row]:
         _control(live),
         *_serving(platform, live),
         *_api(platform, live),
+        *_services(platform, live),
         *_actors(platform, library, live),
         *(Row(job, "running", "running", subject=f"{JOBS}{job}") for job in live.jobs),
         *map(_deployment, deployments),
@@ -150,6 +155,7 @@ def _query(platform: Platform, cluster: Cluster) -> Live:
         _answer(own_replicas, {}),  # the rows of the shared replicas report it
         _serve_state(API)[0],
         frozenset(without_home(platform.home)),
+        _answer(running_services, None),
     )
 
 
@@ -227,6 +233,21 @@ def _api(platform: Platform, live: Live) -> list[Row]:
         return []
     is_up = live.api == "RUNNING"
     return [Row("control API", UP, UP if is_up else DOWN, "" if is_up else live.api.lower())]
+
+
+def _services(platform: Platform, live: Live) -> Iterator[Row]:
+    try:
+        services = started_services(platform.home)
+    except DamagedData as error:
+        yield Row("optional services", UP, "-", f"{error.what}. {error.hint}")
+        return
+    for service in services:
+        if live.services is None:
+            yield Row(service.title, UP, "-", "Serve does not answer")
+        elif service in live.services:
+            yield Row(service.title, UP, UP)
+        else:
+            yield Row(service.title, UP, DOWN, f"start it: {service.command} start")
 
 
 def _actors(platform: Platform, library: Library, live: Live) -> list[Row]:
