@@ -7,20 +7,21 @@ from typing import Any
 from fastapi import Request
 from fastapi.responses import HTMLResponse
 
-from tondo.app.access.roles import Role
+from tondo.app.access.roles import Identity, Role
 from tondo.app.api import features, observations
 from tondo.app.api.console.charts import over_time, panels
 from tondo.app.api.console.drift_table import course_of, drift_table
 from tondo.app.api.console.lineage_picture import picture_of
 from tondo.app.api.console.rendering import page
 from tondo.app.api.listing import page_of
+from tondo.app.api.own_metrics import own_lines
 from tondo.app.api.recent_metrics import Line, RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.control.documents import document_of
 from tondo.app.errors import NotFound
 from tondo.app.gateway.home import LlmHome
-from tondo.app.gateway.spending import accounts, spending
 from tondo.app.lifecycle.observing import known_metrics
+from tondo.app.operations import gateway
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data
 from tondo.app.platform.compose import Platform
@@ -31,10 +32,10 @@ _LLM = "GenAI Gateway"
 _LAG, _BACKLOG = "tondo_stream_lag_seconds", "tondo_stream_backlog_events"
 
 
-@routes.add("GET", "/metrics", Role.VIEWER, response_class=HTMLResponse)
+@routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def metrics(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
     """The platform's metrics of the last hours."""
-    groups = {name: charts_of(request, platform, name) for name in known_metrics()}
+    groups = {name: charts_of(request, platform, name, who) for name in known_metrics()}
     return page("metrics", who, groups={name: charts for name, charts in groups.items() if charts})
 
 
@@ -83,16 +84,16 @@ def monitor(platform: Installed, who: Caller, monitor: str, segment: str = "") -
     return page("monitor", who, **about, **drift_table(found, segment))
 
 
-@routes.add("GET", "/llm", Role.VIEWER, response_class=HTMLResponse)
+@routes.add("GET", "/llm", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def llm(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
     """Language models: budgets, answers, latencies and findings."""
-    config, charts = LlmHome.of(platform).config, charts_of(request, platform, _LLM)
+    config, charts = LlmHome.of(platform).config, charts_of(request, platform, _LLM, who)
     if not config.exists():
         return page("llm", who, models=[])
     from tondo.app.gateway.assembly import describe, load_config  # needs the extra llm
 
-    models, spend = describe(load_config(config)), accounts(platform)
-    used = spending(platform, ["project", "model"], 30)
+    models, spend = describe(load_config(config)), gateway.spend(platform, who, unlimited=True)
+    used = gateway.costs(platform, who)
     return page("llm", who, models=models, spend=spend, used=used, charts=charts)
 
 
@@ -118,12 +119,13 @@ def lineage(platform: Installed, who: Caller, of: str) -> HTMLResponse:
     return page("lineage", who, **found, picture=picture_of(found))
 
 
-def charts_of(request: Request, platform: Platform, group: str) -> list[Any]:
+def charts_of(request: Request, platform: Platform, group: str, who: Identity) -> list[Any]:
     """The charts of a group of metrics."""
     recent: RecentMetrics = request.app.state.metrics
-    known, now = known_metrics()[group], platform.clock.now()
     by = 1 if group == _LLM else 0  # one slow provider must not hide among the others
-    return list(panels(known, {name: recent.lines(name, now, by) for name in known}))
+    lines = own_lines(recent, platform, who, by)
+    known = {name: about for name, about in known_metrics()[group].items() if name in lines}
+    return list(panels(known, lines))
 
 
 def _together(stream: Data) -> Data:

@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 from fastapi.responses import HTMLResponse, RedirectResponse
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.access.roles import Identity, Role
 from tondo.training.evaluation_page.rendering import template
 
 HOME = "/api/console"
@@ -27,8 +27,6 @@ _PAGES = {
     "Records": {"changes": "Changes", "erasures": "Erasures"},
 }
 """The pages of each group, by their path."""
-_OF_ALL = frozenset({"llm", "metrics"})
-"""Pages that are not divided into projects, so that they need a role in all of them."""
 _PARTS = {"home": "", "lineage": "features", "monitor": "drift", "proof": "erasures"}
 """The page to which a template belongs, where their names do not say it."""
 
@@ -36,13 +34,9 @@ _PARTS = {"home": "", "lineage": "features", "monitor": "drift", "proof": "erasu
 def page(name: str, who: Identity | None, status: int = 200, /, **data: Any) -> HTMLResponse:
     """A page of the console. ``may(role, project)`` says there what the reader may do."""
     paths = {path for group in _PAGES.values() for path in group}
-    hidden = frozenset[str]() if who and who.may(Role.VIEWER, EVERYWHERE) else _OF_ALL
     shown = {
         "home": HOME,
-        "pages": {
-            group: {path: title for path, title in pages.items() if path not in hidden}
-            for group, pages in _PAGES.items()
-        },
+        "pages": _PAGES,
         "active": _PARTS.get(name, name if name in paths else f"{name}s"),
         "is_live": name not in ("lineage", "prediction", "problem", "proof"),
         "who": None if who is None else who.name,
