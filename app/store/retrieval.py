@@ -144,11 +144,11 @@ def create_set(
     options: JoinOptions,
     splits: Mapping[str, Split],
     advance: Advance,
-    who: Identity | None = None,
+    who: Identity,
 ) -> Data:
     """Joins rows into a stored training set with its record. Raises Conflict if over quota."""
     lake, folder = platform.lake(), platform.home.training_sets
-    quota = StorageQuota.of(platform, "" if who is None else _paying_project(who))
+    quota = StorageQuota.of(platform, _paying_project(who))
     with making(folder) as scratch:
         remarks = Remarks()
         spine, _ = _spine(platform, plan, options, scratch, advance, remarks)

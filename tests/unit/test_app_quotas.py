@@ -189,6 +189,15 @@ def test_a_project_without_a_project_resource_has_the_default_tier() -> None:
         plan(_stored(_quota(tier=4)), _deployments(1))
 
 
+def test_deleting_a_project_cannot_raise_its_tier(tondo: Tondo, applied: Path) -> None:
+    """Its deployments would stay, with the default tier."""
+    with open_platform().catalog_writer("a test") as catalog:
+        project = catalog.get("Project", "shop")
+        last = replace(project.resource, spec={**project.resource.spec, "tier": 4})
+        catalog.write([Put(last, project.version), Put(_quota(tier=4), 0)])
+    assert "may have tier 4 at best" in tondo("delete", "Project/shop", "--yes").err
+
+
 def test_default_monitors_take_no_quota() -> None:
     """The platform adds them, and removes one when the project declares its own."""
     (deployment,) = _deployments(1)
