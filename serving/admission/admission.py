@@ -33,6 +33,8 @@ _CHEAP = 1_000
 _LANES = 20_000
 _LATER = "Try again after the number of seconds in Retry-After."
 TIMEOUT = b"x-request-timeout-seconds"
+DIRECT = b":direct"
+"""A pseudo-header, which no HTTP client can send, of requests that the front door cannot count."""
 _LENGTH = b"content-length"
 LONG = 32 * 1024 - 1
 """A longer body (bytes) can have hundreds of rows, which take milliseconds or even seconds."""
@@ -146,6 +148,17 @@ class Admitted(Deadline):
             admission.spent(lane, took_us)
 
 
+class _Direct(Admitted):
+    """An admitted request that the front door cannot count."""
+
+    __slots__ = ()
+
+    def __exit__(self, failure: object, *details: object) -> None:
+        super().__exit__(failure, *details)
+        if failure is None:
+            self._lane.outcomes.direct_answered += 1
+
+
 class Admission:
     """Admits requests by their headers.
 
@@ -211,7 +224,8 @@ class Admission:
         if not self._lag.is_watching:
             self._lag.watch()
         until = now + budget
-        admitted = Admitted(self, self._clock, until - allowed, until, lane, size, expected)
+        kind = _Direct if not came and DIRECT in headers else Admitted
+        admitted = kind(self, self._clock, until - allowed, until, lane, size, expected)
         set_deadline(admitted)
         return admitted
 
@@ -224,19 +238,25 @@ class Admission:
         return expected
 
     def failed(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> None:
-        """Counts a request that ended with an error status, if that is the service's fault.
+        """Counts a request that ended with an error status, if that is the service's fault."""
+        if self.is_at_fault(path, status, headers):
+            outcomes = (self._paths.get(path) or self._lane(path)).outcomes
+            outcomes.failed += 1
+            outcomes.direct_failed += DIRECT in headers
+
+    def is_at_fault(self, path: str, status: int, headers: Mapping[bytes, bytes]) -> bool:
+        """Whether an error status is the service's fault.
 
         It is not if the client made a mistake, or allowed less time than the project promises.
         """
-        if status != 429 and status < 500:
-            return
-        lane, timeout = self._paths.get(path) or self._lane(path), headers.get(TIMEOUT)
-        if status != 504 or timeout is None or _micros(timeout) >= lane.late_us:
-            lane.outcomes.failed += 1
+        if status != 504 or (timeout := headers.get(TIMEOUT)) is None:
+            return status == 429 or status >= 500
+        return _micros(timeout) >= (self._paths.get(path) or self._lane(path)).late_us
 
-    def outcomes(self) -> dict[str, tuple[int, int, int]]:
-        """How the requests of each model have ended (``Outcomes.data``)."""
-        return {model: outcomes.data() for model, outcomes in list(self._outcomes.items())}
+    def outcomes(self, *, is_direct: bool = False) -> dict[str, tuple[int, int, int]]:
+        """How the requests of each model have ended (``Outcomes.data`` or ``direct_data``)."""
+        data = Outcomes.direct_data if is_direct else Outcomes.data
+        return {model: data(outcomes) for model, outcomes in list(self._outcomes.items())}
 
     def traffic(self) -> dict[str, tuple[int, dict[int, int]]]:
         """The failed requests of each model, and how long its answers took."""
@@ -338,7 +358,7 @@ class Admission:
 
 def headers_of(length: int, left_us: int | None = None) -> dict[bytes, bytes]:
     """The HTTP headers that a request from another interface would have."""
-    headers = {_LENGTH: b"%d" % length}
+    headers = {_LENGTH: b"%d" % length, DIRECT: b""}
     if left_us is not None:
         headers[TIMEOUT] = b"%f" % (min(max(left_us, 1), DAY) / SECOND)
     return headers
