@@ -28,7 +28,6 @@ class DataUsage:
     at: int
     rows_since: Callable[[int], int]
     lake_bytes: int = 0
-    set_bytes: int = 0
     log_bytes: int = 0
 
     @property
@@ -39,7 +38,7 @@ class DataUsage:
     @property
     def bytes(self) -> int:
         """All that counts towards ``stored_gb``."""
-        return self.lake_bytes + self.set_bytes + self.log_bytes
+        return self.lake_bytes + self.log_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,8 +126,7 @@ def _over_storage(
     # Data of unknown size needs at least one free byte.
     if limit_gb is None or usage.bytes + max(size, 1) <= limit_gb * GB:
         return None
-    places = "the lake and in training sets" if usage.set_bytes else "the lake"
-    what = f"project {project} has {_gb(usage.bytes)} of {limit_gb:,g} GB in {places} ({address})"
+    what = f"project {project} has {_gb(usage.bytes)} of {limit_gb:,g} GB in the lake ({address})"
     if size:
         what += f", which leaves no room for {_gb(size)} GB more"
     if usage.bytes - usage.log_bytes + max(size, 1) <= limit_gb * GB:

@@ -18,7 +18,6 @@ from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.applying import own_library
 from tondo.app.store.large_work import join_with
-from tondo.app.store.storage_quota import StorageQuota
 from tondo.features.fingerprint import covers
 from tondo.features.offline.join import Join, local_join, read_snapshots
 from tondo.features.offline.training_set import build_training_set
@@ -106,7 +105,6 @@ class RowSource:
         return frames
 
     def _frame(self, plan: ServicePlan, spine: pa.Table) -> TrainingFrame:
-        quota = StorageQuota.of_resource(self.platform, "ModelFamily", self.model.family)
         rows = build_training_set(
             plan,
             self.platform.lake(),
@@ -114,7 +112,7 @@ class RowSource:
             self.platform.home.training_sets,
             time_column=self.model.spine.time,
             splits=self.model.split.bounds(),
-            join=quota.checked_join(self._join()),
+            join=self._join(),
             clock=self.platform.clock,
         )
         record = {"id": rows.id, "snapshots": dict(rows.snapshots), "digest": rows.digest}

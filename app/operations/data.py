@@ -211,7 +211,7 @@ def create_set(platform: Platform, who: Identity, request: NewSet, advance: Adva
             raise BadInput("a training set is made of the latest data", "Leave out as_of.")
         plan, rows = _joined(platform, who, request)
         splits = _splits(tuple(plan.key_columns), request)
-    created = retrieval.create_set(platform, plan, rows, splits, advance, who)
+    created = retrieval.create_set(platform, plan, rows, splits, advance)
     mark_set(platform, who, created["id"])
     return created
 

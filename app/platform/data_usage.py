@@ -7,7 +7,7 @@ and all other rows by the lake's snapshots. Snapshots that only copy events from
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
@@ -21,7 +21,6 @@ from tondo.app.control.resources import Resource
 from tondo.app.platform.compose import Platform
 from tondo.features.durations import DAY
 from tondo.features.offline.lake import MARK, History, Lake
-from tondo.features.offline.training_set import DATA, SPINE
 from tondo.features.sources import DEAD_LETTERS, Source
 from tondo.features.stream.landing import is_landing, landed_offsets
 from tondo.features.stream.log import EventLog
@@ -29,8 +28,6 @@ from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table
 
 TABLE_PROJECT = f"{MARK}project"
 """The summary key for the project that a table of batch predictions counts towards."""
-SET_PROJECT = "project"
-"""The file in a training set's folder with the project that it counts towards."""
 _SAMPLED_EVENTS = 32
 
 
@@ -82,7 +79,6 @@ class UsageMeter:
             at=now,
             rows_since=cache(rows_since),
             lake_bytes=sum(h.snapshots[-1].bytes for h in (*received, *others) if h.snapshots),
-            set_bytes=self._set_bytes(project),
             log_bytes=sum(self._log_bytes(source, some, now - DAY) for source, some in partitions),
         )
 
@@ -133,14 +129,6 @@ class UsageMeter:
             elif lake.describe(name).summary.get(TABLE_PROJECT) == project:
                 received.append(lake.history(name))
         return received, others
-
-    def _set_bytes(self, project: str) -> int:
-        size = 0
-        for path in self._platform.home.training_sets.glob(f"[!.]*/{SET_PROJECT}"):
-            with suppress(FileNotFoundError):  # it is being removed
-                if path.read_text() == project:
-                    size += sum(path.with_name(name).stat().st_size for name in (SPINE, DATA))
-        return size
 
 
 def usage_under(platform: Platform, quota: Resource) -> dict[str, dict[str, float]]:

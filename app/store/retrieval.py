@@ -7,11 +7,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.platform.compose import Platform
 from tondo.app.store.large_work import join_with
-from tondo.app.store.storage_quota import StorageQuota
 from tondo.app.times import written
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.library import Library
@@ -144,11 +142,9 @@ def create_set(
     options: JoinOptions,
     splits: Mapping[str, Split],
     advance: Advance,
-    who: Identity,
 ) -> Data:
-    """Joins rows into a stored training set with its record. Raises Conflict if over quota."""
+    """Joins rows into a stored training set with its record."""
     lake, folder = platform.lake(), platform.home.training_sets
-    quota = StorageQuota.of(platform, _paying_project(who))
     with making(folder) as scratch:
         remarks = Remarks()
         spine, _ = _spine(platform, plan, options, scratch, advance, remarks)
@@ -160,19 +156,10 @@ def create_set(
             time_column=options.time_column,
             inclusive=options.inclusive,
             splits=splits,
-            join=quota.checked_join(join_with(platform, advance)),
+            join=join_with(platform, advance),
             clock=platform.clock,
         )
     return {**set_data(training_set), "remarks": list(remarks.texts())}
-
-
-def _paying_project(who: Identity) -> str:
-    """The project that a new training set counts towards: one in which the caller is a developer.
-
-    It is not the project of the features, because those may be shared by another team.
-    """
-    projects = (who.project, *sorted(who.roles.keys() - {EVERYWHERE}))
-    return next((name for name in projects if name and who.may(Role.DEVELOPER, name)), "")
 
 
 def list_sets(platform: Platform) -> list[Data]:

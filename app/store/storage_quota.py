@@ -1,4 +1,4 @@
-"""Applies ``rows_per_day`` and ``stored_gb`` to files, batch predictions and training sets."""
+"""Applies ``rows_per_day`` and ``stored_gb`` to files and batch predictions."""
 
 from __future__ import annotations
 
@@ -14,13 +14,11 @@ import pyarrow.parquet as pq
 from tondo.app.control.data_quotas import Addition, DataQuotas, data_quotas_of, refusal_of
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import SET_PROJECT, UsageMeter
+from tondo.app.platform.data_usage import UsageMeter
 from tondo.features.durations import SECOND
 from tondo.features.offline.ingest import Range, Screen, open_intake
-from tondo.features.offline.join import Join, JoinReport
 from tondo.features.offline.known_rows import known_rows
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.plan import ServicePlan
 from tondo.features.reading.table import TypedRows
 from tondo.features.sources import Source
 
@@ -86,18 +84,6 @@ class StorageQuota:
         rejected = _size_of(screen.dead)
         if rows or rejected.rows:
             self.check(Addition(rows, new.bytes * rows // max(new.rows, 1) + rejected.bytes))
-
-    def checked_join(self, join: Join) -> Join:
-        """A join for ``build_training_set`` that counts the set, or refuses it if it is too big."""
-
-        def checked(plan: ServicePlan, spine: Any, out: str | Path, **options: Any) -> JoinReport:
-            self.check(Addition())  # before minutes of work
-            report = join(plan, spine, out, **options)
-            self.check(Addition(bytes=Path(spine).stat().st_size + Path(out).stat().st_size))
-            Path(out).with_name(SET_PROJECT).write_text(self.project)
-            return report
-
-        return checked
 
 
 def _rows_within(lake: Lake, source: Source, span: Range) -> int:

@@ -16,22 +16,18 @@ import orjson
 import pyarrow as pa
 import pytest
 
-from tondo.app.access.roles import Identity, Role
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.resources import make, of_definition
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import TABLE_PROJECT, UsageMeter, usage_under
 from tondo.app.platform.settings import load_settings
-from tondo.app.store import retrieval
 from tondo.app.store.features import put_in
 from tondo.app.streaming.event_intake import EventIntake
 from tondo.app.streaming.processors import processors_here
-from tondo.features import Entity, FeatureService, FeatureView, Source
-from tondo.features import count as count_events
+from tondo.features import Source
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.offline.lake import TableSpec
-from tondo.features.plan import resolve
 from tondo.features.testing import ManualClock
 from tondo.serving.errors import OverQuota
 from tondo.serving.web.problem import headers_of, status_of
@@ -286,30 +282,6 @@ def test_predictions_take_space(shop: Shop) -> None:
         lake.create(TableSpec(f"lake.{name}", rows.schema))
         lake.append(f"lake.{name}", rows, summary={TABLE_PROJECT: project} if project else {})
     assert shop.used() == (2, 2 * lake.describe("lake.scores").bytes)
-
-
-def test_a_training_set_counts_towards_the_project_that_made_it(shop: Shop) -> None:
-    """Not towards the one that shares the features. One that does not fit is not stored."""
-    view = FeatureView(
-        "n", entity=Entity("id", key="id"), source=ORDERS, features={"n": count_events()}
-    )
-    shop.apply(view.entity, view, FeatureService("all", [view]))
-    shop.ingest("orders", shop.file(3))
-    plan, before = resolve(shop.platform.library(), "all"), shop.used()[1]
-
-    def create(project: str) -> dict[str, Any]:
-        who = Identity("ann", {project: Role.DEVELOPER})
-        options = retrieval.JoinOptions(shop.file(3), "at")
-        return retrieval.create_set(shop.platform, plan, options, {}, lambda *_: None, who)
-
-    shop.limit(stored_gb=(before + 10) / 1e9)
-    create("garden")
-    with pytest.raises(Conflict, match="no room for"):
-        create("shop")
-    assert (shop.used()[1], len(retrieval.list_sets(shop.platform))) == (before, 1)
-    shop.limit(stored_gb=1)
-    made = create("shop")
-    assert shop.used()[1] == before + sum(Path(made[n]).stat().st_size for n in ("data", "spine"))
 
 
 def test_the_usage_is_shown_for_quotas_that_limit_it(shop: Shop) -> None:
