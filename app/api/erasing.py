@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Any
 
-from tondo.app.api.starting import _serve_all
+from tondo.app.api.starting import serve_all
 from tondo.app.backup.rewriting import erase_in_backups
 from tondo.app.erasure import job
 from tondo.app.erasure.proof import write_proof
@@ -40,7 +40,7 @@ def erase(
             work()
     else:
         job.begin(scope)  # it needs the control plane, which the restart stops
-        lifecycle.restart(platform, report, _serve_all, work)
+        lifecycle.restart(platform, report, serve_all, work)
     job.finish(scope, proofs[0])
     backups = erase_in_backups(platform, lambda home: job.clean(scope.at(home), report), report)
     if not backups:

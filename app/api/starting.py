@@ -2,18 +2,10 @@
 
 from __future__ import annotations
 
-from functools import partial
-from typing import Any
-
 from tondo.app.api.services import replace_running_services, resume_services
-from tondo.app.backup.rewriting import erase_in_backups
-from tondo.app.erasure import job
-from tondo.app.erasure.proof import write_proof
 from tondo.app.lifecycle import up as lifecycle
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
-from tondo.features.library import Library
-from tondo.features.subject import Subject
 
 
 def up(platform: Platform, address: str | None, report: lifecycle.Report) -> str:
@@ -23,35 +15,12 @@ def up(platform: Platform, address: str | None, report: lifecycle.Report) -> str
 
 def restart(platform: Platform, report: lifecycle.Report) -> str:
     """Replaces the processes of a running platform; see ``lifecycle.restart``."""
-    summary = lifecycle.restart(platform, report, _serve_all)
+    summary = lifecycle.restart(platform, report, serve_all)
     return _with_services(platform, summary, "tondo restart")
 
 
-def erase(
-    platform: Platform, library: Library, subject: Subject, report: lifecycle.Report
-) -> dict[str, Any]:
-    """Erases an entity; see ``erasure.job.erase``. If the platform runs, predictions continue."""
-    work = partial(job.erase, platform, library, subject, report)
-    proofs: list[dict[str, Any]] = []
-    if platform.cluster() is None:
-        with lifecycle.locked(platform, "tondo features erase"):
-            proofs.append(work())
-    else:
-        lifecycle.restart(platform, report, _serve_all, lambda forget: proofs.append(work(forget)))
-
-    def erase_then(former: Platform) -> dict[str, Any]:
-        return job.erase(former, library, subject, report)
-
-    backups = erase_in_backups(platform, erase_then, report)
-    if not backups:
-        return proofs[0]
-    nothing = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backups)
-    proof = {**proofs[0], "backups": backups}
-    write_proof(platform.home.erasures, proof)
-    return {**proof, "nothingToDo": nothing}
-
-
-def _serve_all(platform: Platform, cluster: Cluster) -> None:
+def serve_all(platform: Platform, cluster: Cluster) -> None:
+    """Starts the control API and the optional services that ran before a restart."""
     _serve_api(platform, cluster)
     replace_running_services(platform, cluster)
 
