@@ -26,6 +26,7 @@ from tondo.features.stream.checkpoint import Checkpoint
 from tondo.serving.models.model import Version
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
+from tondo.training.caching.cache import StepCache
 
 SCHEMA = {"id": str, "card": str, "shop": int, "x": float, "at": "time", "known": "time"}
 
@@ -119,6 +120,7 @@ class Team:
         statistics.compute(
             platform, platform.library(), self.view.name, (None, None), 100, lambda *_: None
         )
+        StepCache(platform.home.steps).put(f"{self.name}_step", {"card": KEY}, family.name)
         made = use_model(platform, family.name, service.name)
         (platform.home.spool / table_name(family.name) / ".torn").write_text(KEY)
         return made

@@ -149,7 +149,7 @@ class Stepper:
         if self.caching is None or not key:
             return ""
         try:
-            return self.caching.cache.put(key, value)
+            return self.caching.cache.put(key, value, self.context.model.family)
         except (BadInput, OSError) as error:
             reason = error.what if isinstance(error, BadInput) else str(error)
             self.remarks.append(f"{name} is not cached: {reason}")

@@ -231,11 +231,14 @@ def runs(survey: Survey) -> Iterator[Place]:
 
 
 def steps(survey: Survey) -> Iterator[Place]:
-    """Cached outputs of training steps: removes all, since they do not record their origin."""
-    folder = survey.platform.home.steps
-    if folder.exists():
+    """Cached outputs of training steps: removes all that are not known to be unrelated."""
+    scope = survey.scope
+    folders = [folder for folder, verdict in scope.step_outputs() if not scope.is_spared(verdict)]
+    for folder in folders:
         shutil.rmtree(folder)
-        yield Place("training steps", "cached outputs", "removed; the next run makes them", 1, 0)
+    if folders:
+        how = "removed; the next run makes them"
+        yield Place("training steps", "cached outputs", how, len(folders), 0)
 
 
 def statistics(survey: Survey) -> Iterator[Place]:

@@ -25,6 +25,7 @@ from tondo.features.serial import from_data
 from tondo.features.sources import Source
 from tondo.features.subject import Subject
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
+from tondo.training.caching.cache import family_of_output
 
 _NO_PROJECT = "(no project)"
 
@@ -143,6 +144,16 @@ class Scope:
             uses = self.inventory.model_uses(family)
             yield folder, self.lineage.decide(folder.name, uses, projects)
 
+    def model(self, family: str) -> Verdict:
+        """The verdict for what all versions of a model family were made from."""
+        uses, projects = self.inventory.model_uses(family), self.inventory.model_projects(family)
+        return self.lineage.decide(family, uses, projects)
+
+    def step_outputs(self) -> Iterator[tuple[Path, Verdict]]:
+        """The folder and verdict of each cached output of a training step."""
+        for folder in sorted(self.platform.home.steps.glob("*")):
+            yield folder, self.model(family_of_output(folder))
+
     def view(self, view_id: str) -> Verdict:
         """The verdict for a view in an online store, by ``name@fingerprint``."""
         versions = self.inventory.view_versions(view_id)
@@ -168,7 +179,7 @@ class Scope:
         for monitor in monitors:
             family = monitor["family"]
             uses = self.inventory.model_uses(family)
-            verdict = self.lineage.decide(family, uses, self.inventory.model_projects(family))
+            verdict = self.model(family)
             is_by_key = any(monitor.get("segment") in columns for columns in verdict.erased)
             if is_by_key or any(self.lineage.reads_entity(use.view.source) for use in uses):
                 return True

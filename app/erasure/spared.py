@@ -49,7 +49,8 @@ def _views(scope: Scope) -> Iterator[Path]:
 
 def _training(scope: Scope) -> Iterator[Path]:
     yield from (folder for folder, _, verdict in scope.training_sets() if scope.is_spared(verdict))
-    yield from (folder for folder, verdict in scope.runs() if scope.is_spared(verdict))
+    folders = (*scope.runs(), *scope.step_outputs())
+    yield from (folder for folder, verdict in folders if scope.is_spared(verdict))
 
 
 def _models(scope: Scope) -> Iterator[Path]:
@@ -58,8 +59,7 @@ def _models(scope: Scope) -> Iterator[Path]:
     artifacts = LocalArtifacts(home.artifacts)
     with scope.platform.gallery() as gallery:
         for family in gallery.families():
-            uses, projects = inventory.model_uses(family), inventory.model_projects(family)
-            if scope.is_spared(scope.lineage.decide(family, uses, projects)):
+            if scope.is_spared(scope.model(family)):
                 digests = (version.digest.partition("/")[0] for version in gallery.list(family))
                 yield from map(artifacts.place, digests)
     for name, versions in inventory.services.items():

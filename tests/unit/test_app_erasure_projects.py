@@ -79,7 +79,7 @@ def test_another_entity_with_the_same_key_keeps_every_byte(
     with_key = [name for name in held(home, KEY) if is_bobs(name)]
     in_backup = len([name for name in held(tmp_path / "backups", KEY) if is_bobs(name)])
     assert {Path(name).parts[0] for name in with_key} >= {
-        *("lake", "online", "log", "stream", "snapshots", "training-sets", "runs")
+        *("lake", "online", "log", "stream", "snapshots", "training-sets", "runs", "steps")
     }
     assert "statistics/bob_tapping.json" in before
     ran = tondo(*ERASE, *JSON)

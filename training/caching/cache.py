@@ -57,8 +57,8 @@ class StepCache:
             shutil.rmtree(place, ignore_errors=True)
             raise DamagedData(f"a kept output was damaged: {error}") from None
 
-    def put(self, key: str, value: Any) -> str:
-        """Keeps an output and returns the digest of its content.
+    def put(self, key: str, value: Any, family: str = "") -> str:
+        """Keeps an output of a model family and returns the digest of its content.
 
         Raises BadInput for a value that cannot be a file, OSError if the disk is full. Nothing is
         kept then.
@@ -69,7 +69,8 @@ class StepCache:
             (place / "files").mkdir(parents=True)
             data = ValueWriter(place / "files").data(value)
             digest = _digest(place, data)
-            (place / _RECORD).write_bytes(orjson.dumps({"digest": digest, "value": data}))
+            record = {"digest": digest, "value": data, "family": family}
+            (place / _RECORD).write_bytes(orjson.dumps(record))
             shutil.rmtree(self._folder / key, ignore_errors=True)
             place.rename(self._folder / key)
         self._trim()
@@ -85,6 +86,14 @@ class StepCache:
                 shutil.rmtree(place, ignore_errors=True)
             else:
                 used += size
+
+
+def family_of_output(place: Path) -> str:
+    """The model family of a cached output; "" if it is damaged or from an earlier release."""
+    try:
+        return str(orjson.loads((place / _RECORD).read_bytes()).get("family", ""))
+    except (OSError, orjson.JSONDecodeError):
+        return ""
 
 
 def _digest(place: Path, data: Any) -> str:
