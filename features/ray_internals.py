@@ -10,10 +10,13 @@ import re
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 _HAPROXY_RULES = Path(__file__).parents[1] / "configs" / "haproxy.cfg"
+_LOOPBACK = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
+"""Where to reach a server that listens on all interfaces."""
 
 HEAD_PROGRAM = """
 import sys
@@ -30,12 +33,25 @@ dependencies are missing.
 """
 
 
-def prepare_haproxy() -> None:
+class HAProxyObserver(Protocol):
+    """Reads the request log that all HAProxy processes of a node write to ``log_fd``."""
+
+    log_fd: int
+
+    def close(self) -> None:
+        """Stops observing, before HAProxy is stopped on purpose."""
+        ...
+
+
+def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None) -> None:
     """Makes Serve start HAProxy with the rules in configs/haproxy.cfg, and again if it has died.
 
     Serve's controller calls this when it starts. Serve has settings for some values of HAProxy, but
     not for rules. It notices only after 30 s that HAProxy has died, and the new one would have no
     routes at first. It also leaves HAProxy running after ``ray stop``, which blocks the port.
+
+    ``observe`` is called on each node with HAProxy's host and port. Serve's own request metrics
+    have no model, and their datagrams are dropped under load.
     """
     import asyncio
 
@@ -54,12 +70,21 @@ def prepare_haproxy() -> None:
             self._watching: set[asyncio.Task[None]] = set()
             self._guards: set[asyncio.Task[None]] = set()
             self._restarts = Counter("tondo_haproxy_restarts_total", "HAProxy processes that died")
+            self._observer: HAProxyObserver | None = None
+            if observe is not None:
+                host = _LOOPBACK.get(self.cfg.frontend_host, self.cfg.frontend_host)
+                self._observer = observe(host, self.cfg.frontend_port)
+                # Serve has no option to pass a file to HAProxy, the only program that it runs here.
+                inherited = (self._observer.log_fd,)
+                spawn = partial(asyncio.create_subprocess_exec, pass_fds=inherited)
+                asyncio.create_subprocess_exec = spawn
 
         def _generate_config_file_internal(self) -> None:
             super()._generate_config_file_internal()
             path = Path(self.config_file_path)
             part = path.with_suffix(".part")
-            part.write_text(with_rules(path.read_text()))
+            log_fd = None if self._observer is None else self._observer.log_fd
+            part.write_text(with_rules(path.read_text(), log_fd))
             part.replace(path)
 
         async def _start_and_wait_for_haproxy(self, *arguments: str, **options: Any) -> Any:
@@ -79,6 +104,8 @@ def prepare_haproxy() -> None:
         async def stop(self) -> None:
             for task in self._watching:
                 task.cancel()
+            if self._observer is not None:
+                await asyncio.to_thread(self._observer.close)
             await super().stop()
 
         async def _watch(self, process: Any) -> None:
@@ -104,9 +131,15 @@ def prepare_haproxy() -> None:
     haproxy.HAProxyApi = FrontDoor
 
 
-def with_rules(configuration: str) -> str:
-    """A configuration of HAProxy with our rules in the sections that they are for."""
-    ours = [section.partition("\n") for section in _sections(_HAPROXY_RULES.read_text())]
+def with_rules(configuration: str, log_fd: int | None = None) -> str:
+    """A configuration of HAProxy with our rules in the sections that they are for.
+
+    Requests are logged to the file descriptor ``log_fd``, if there is one.
+    """
+    rules = _HAPROXY_RULES.read_text()
+    if log_fd is not None:
+        rules += f"frontend http_frontend\n    log fd@{log_fd} format raw local0\n"
+    ours = [section.partition("\n") for section in _sections(rules)]
     parts = list[str]()
     for section in _sections(configuration):
         first, end, lines = section.partition("\n")

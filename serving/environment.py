@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+_CALLBACK = "RAY_SERVE_CONTROLLER_CALLBACK_IMPORT_PATH"
 _ALWAYS: Mapping[str, str] = {
     "RAY_SERVE_ENABLE_HA_PROXY": "1",
     "RAY_SERVE_THROUGHPUT_OPTIMIZED": "1",
@@ -19,7 +20,7 @@ _ALWAYS: Mapping[str, str] = {
     # Predictions bypass Serve's own request path (see serving/web/shell.py).
     "RAY_SERVE_HTTP_PROXY_CALLBACK_IMPORT_PATH": "tondo.serving.web.shell.ingress_middlewares",
     # The rules of HAProxy are in configs/haproxy.cfg.
-    "RAY_SERVE_CONTROLLER_CALLBACK_IMPORT_PATH": "tondo.features.ray_internals.prepare_haproxy",
+    _CALLBACK: "tondo.serving.front_door.on_ray.prepare",
     "RAY_SERVE_HAPROXY_OBSERVE_ERROR_LIMIT": "1",
     # Every change of a replica replaces the process of HAProxy. The old one ends when its last
     # stream does: an answer of a language model may take an hour.
@@ -48,6 +49,14 @@ SEVERAL_NODES: Mapping[str, str] = {
     "RAY_gcs_rpc_server_reconnect_timeout_s": "3600",
 }
 """More variables for clusters of several machines."""
+
+
+def observes_haproxy(environ: Mapping[str, str]) -> bool:
+    """Whether a cluster with these variables counts requests at HAProxy.
+
+    One that an earlier release started does not, until Ray is started again.
+    """
+    return environ.get(_CALLBACK) == _ALWAYS[_CALLBACK]
 
 
 def serve_environment(

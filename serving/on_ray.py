@@ -17,6 +17,7 @@ from ray.serve.config import AutoscalingConfig, AutoscalingPolicy
 from ray.serve.schema import ApplicationStatus
 from ray.util import metrics as ray_metrics
 
+from tondo.features.clock import SystemClock
 from tondo.features.ray_internals import (
     delete_application,
     listen_on_own_address,
@@ -39,6 +40,7 @@ from tondo.serving.capacity.dedicated_replicas import (
 )
 from tondo.serving.capacity.node_pools import FOR_SERVING, POOL
 from tondo.serving.errors import Unavailable
+from tondo.serving.front_door.report import Report
 from tondo.serving.logs import current_ids, log_as_json
 from tondo.serving.models.desired import DesiredState
 from tondo.serving.monitoring.input_counts import NamedCounts
@@ -72,6 +74,7 @@ class PredictorReplica:
         settle()
         FastLane.open(self._replica.http)
         self._busy = BusyShare()
+        self._started = SystemClock().now()
         self._catching_up: asyncio.Task[None] | None = None
 
     async def __del__(self) -> None:
@@ -131,10 +134,11 @@ class PredictorReplica:
         """The time (µs) that this replica has spent on each model."""
         return self._replica.app.admission.busy()
 
-    async def outcomes(self) -> tuple[str, dict[str, tuple[int, int, int]]]:
-        """The id of this replica, and how many requests of each model it answered, failed, late."""
-        admission = self._replica.app.admission
-        return admission.replica, admission.outcomes()
+    async def outcomes(self, is_direct: bool) -> Report:
+        """How its requests have ended: all of them, or those that the front door cannot count."""
+        admission, now = self._replica.app.admission, SystemClock().now()
+        counts = admission.outcomes(is_direct=is_direct)
+        return Report(admission.replica, now, [(self._started, now)], counts)
 
     async def traffic(self) -> Traffic:
         """What it has counted of each model since its start."""
@@ -298,10 +302,10 @@ def busy(places: Iterable[int], timeout_s: float = 10.0) -> list[dict[str, int]]
 
 
 def outcomes(
-    places: Iterable[int], timeout_s: float = 10.0
-) -> dict[str, dict[str, tuple[int, int, int]]]:
-    """How the requests of each model ended, by replica; see ``Outcomes``."""
-    return dict(_call_all(places, timeout_s, "outcomes"))
+    places: Iterable[int], timeout_s: float = 10.0, is_direct: bool = False
+) -> list[Report]:
+    """How the requests of each replica have ended; see ``Outcomes``."""
+    return _call_all(places, timeout_s, "outcomes", is_direct)
 
 
 def traffic(places: Iterable[int], timeout_s: float = 10.0) -> list[Traffic]:

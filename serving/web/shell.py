@@ -12,12 +12,14 @@ connection passes them to ``at_once`` (see short_requests.py).
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequence
+from functools import partial
 from typing import Any, Protocol
 
 import orjson
 
-from tondo.features.deadline import ENDLESS, set_deadline
+from tondo.features.deadline import ENDLESS, current_deadline, set_deadline
 from tondo.features.errors import TondoError
+from tondo.serving.admission.admission import DIRECT
 from tondo.serving.capacity.busy import BUSY, CAME
 from tondo.serving.errors import NotFound, Overloaded
 from tondo.serving.handler import Counted, RequestHandler
@@ -29,7 +31,7 @@ from tondo.serving.web.access import KeyCheck
 from tondo.serving.web.answers import OPERATIONS
 from tondo.serving.web.lines import LINES, LineStreams
 from tondo.serving.web.problem import PROBLEM_JSON, headers_of, problem_of
-from tondo.serving.web.request_body import Bodies, IncomingBody
+from tondo.serving.web.request_body import GONE, Bodies, IncomingBody
 from tondo.serving.web.routes import find
 
 Scope = MutableMapping[str, Any]
@@ -42,6 +44,8 @@ Response = tuple[int, Headers, bytes]
 """Status, headers and body."""
 
 _NDJSON = (b"application/x-ndjson", b"application/ndjson", b"application/jsonl")
+_EXCLUDED = (b"x-tondo-slo", b"excluded")
+"""Keeps the front door from counting a response: the client was at fault, or the replica counts."""
 MAX_PUSHES = 32
 MAX_PUSHED_BYTES = 32 * 1024 * 1024
 
@@ -133,7 +137,8 @@ class PredictionApp:
                 call.operation = OPERATIONS[route.operation]
                 if route.operation == "predict" and call.kind in _NDJSON:
                     call.operation, body.is_read = LINES, True
-                    await self._streams.serve(call, receive, send)
+                    call.headers = {**call.headers, DIRECT: b""}
+                    await self._streams.serve(call, receive, partial(_send_excluded, send))
                     return
                 reply = await self.handler.answer(call, body)
                 if route.operation == "events":
@@ -141,7 +146,7 @@ class PredictionApp:
             response = _response(200, reply, call.id)
         except Exception as error:
             await body.drop()
-            response = _problem(error, call.id)
+            response = self._problem(error, call)
         status, headers, content = response
         await send({"type": "http.response.start", "status": status, "headers": headers})
         await send({"type": "http.response.body", "body": content})
@@ -161,11 +166,24 @@ class PredictionApp:
         except NotLoaded:
             return None
         except Exception as error:
-            return _problem(error, call.id)
+            return self._problem(error, call)
         finally:
             # Other work in the context of this connection must not have them.
             REQUEST_ID.set("")
             set_deadline(ENDLESS)
+
+    def _problem(self, error: Exception, call: Call) -> Response:
+        status, body = problem_of(error, call.id)
+        headers = headers_of(error)
+        if DIRECT in call.headers or (status == 504 and not self._caused_timeout(call)):
+            headers = (*headers, _EXCLUDED)
+        return _response(status, Reply(body, PROBLEM_JSON, headers), call.id)
+
+    def _caused_timeout(self, call: Call) -> bool:
+        """Whether the service missed the deadline, and not a client that was slow or impatient."""
+        if call.operation.is_cheap or current_deadline().until == GONE:
+            return False
+        return self.admission.is_at_fault(call.path, 504, call.headers)
 
     async def _push(self, call: Call) -> Reply:
         positions = await self._events.push(
@@ -218,9 +236,11 @@ def _response(status: int, reply: Reply, request_id: str) -> Response:
     return status, headers, reply.body
 
 
-def _problem(error: Exception, request_id: str) -> Response:
-    status, body = problem_of(error, request_id)
-    return _response(status, Reply(body, PROBLEM_JSON, headers_of(error)), request_id)
+async def _send_excluded(send: Send, message: Message) -> None:
+    """Sends part of an NDJSON stream, which has status 200 even if it fails later."""
+    if message["type"] == "http.response.start":
+        message["headers"] = [*message["headers"], _EXCLUDED]
+    await send(message)
 
 
 async def _lifespan(receive: Receive, send: Send) -> None:

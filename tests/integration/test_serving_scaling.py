@@ -97,8 +97,8 @@ def test_replicas_follow_the_load(clients: Clients) -> None:
         wait_until(lambda: clients.answers, 60, "an answer")
         assert list(clients.answers) == [""]
         assert running() == 1
-        (counted,) = outcomes([SHARED]).values()
-        assert counted[MODEL][0] >= 1
+        (report,) = outcomes([SHARED])
+        assert report.counts[MODEL][0] >= 1
         clients.pause_s = 0.0
         wait_until(lambda: running() == 2, 240, "two replicas")
         clients.pause_s = 0.5

@@ -1,0 +1,133 @@
+"""Observes one node's HAProxy from the process that runs it: its requests and its uptime.
+
+The observer outlives each HAProxy process. They all log to one pipe, so nothing is lost when one is
+reloaded or killed, and a request never waits for a disk.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import logging
+import os
+import select
+import sys
+import threading
+from collections import deque
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException
+from secrets import token_hex
+
+from tondo.features.clock import Clock
+from tondo.features.durations import SECOND
+from tondo.serving.front_door.report import Report
+from tondo.serving.front_door.request_counts import Deployed, RequestCounts
+
+_PIPE_BYTES = 1024 * 1024
+"""Room for about 20,000 requests."""
+_READ_S = 0.05
+"""Reading at intervals is cheaper than waking up for each line."""
+_PROBE_S, _RETRY_S, _TIMEOUT_S = 0.5, 0.01, 5.0
+_SUSPENDED = 30 * SECOND
+"""If so much time passes between two probes, the machine was not running."""
+_PERIODS = 1_000
+_log = logging.getLogger("tondo.serving")
+
+
+class Observer:
+    """Counts what HAProxy logs to ``log_fd``, and probes its port, until ``close``."""
+
+    def __init__(self, host: str, port: int, clock: Clock, deployed: Deployed) -> None:
+        self._id = f"door-{token_hex(8)}"
+        self._connection = HTTPConnection(host, port, timeout=_TIMEOUT_S)
+        self._clock = clock
+        self._counts = RequestCounts()
+        self._counts.deploy(deployed)
+        self._up: deque[tuple[int, int]] = deque(maxlen=_PERIODS)
+        self._is_up = False
+        self._probed_at = clock.now()
+        self._read_fd, self.log_fd = os.pipe()
+        os.set_blocking(self._read_fd, False)
+        self._capacity = _enlarge(self._read_fd)
+        self._lock = threading.Lock()
+        self._closed = threading.Event()
+        self._threads = [
+            threading.Thread(target=work, name="tondo:front-door", daemon=True)
+            for work in (self._keep_reading, self._keep_probing)
+        ]
+        for thread in self._threads:
+            thread.start()
+
+    def deploy(self, deployed: Deployed) -> None:
+        """Replaces the names whose failures count."""
+        with self._lock:
+            self._counts.deploy(deployed)
+
+    def report(self) -> Report:
+        """Everything that has been observed so far."""
+        with self._lock:
+            self._read()
+            return Report(self._id, self._probed_at, list(self._up), self._counts.totals())
+
+    def close(self) -> Report:
+        """Stops observing, and returns the last report."""
+        self._closed.set()
+        for thread in self._threads:
+            thread.join()
+        report = self.report()
+        os.close(self._read_fd)
+        os.close(self.log_fd)
+        return report
+
+    def _keep_reading(self) -> None:
+        while not self._closed.wait(_READ_S):
+            with self._lock:
+                self._read()
+
+    def _read(self) -> None:
+        try:
+            # Each line is written atomically, and this empties the pipe, so no line is split.
+            log = os.read(self._read_fd, self._capacity)
+        except BlockingIOError:
+            return
+        self._counts.add(log)
+        if len(log) > self._capacity * 3 // 4:  # the pages of a full pipe have unused ends
+            _log.warning("HAProxy may have dropped log lines; that time counts as downtime")
+            self._is_up = False
+
+    def _keep_probing(self) -> None:
+        with closing(self._connection) as connection:
+            while not self._closed.is_set():
+                self._note(self._probe())
+                # The connection stays open until the next probe, to learn at once if HAProxy dies.
+                if connection.sock is None:
+                    self._closed.wait(_RETRY_S)
+                elif select.select([connection.sock], [], [], _PROBE_S)[0]:
+                    self._note(True)  # until this moment, when HAProxy closed the connection
+
+    def _probe(self) -> bool:
+        """Whether HAProxy answers. Without replicas it answers 503, and logs those requests."""
+        self._connection.close()  # it may lead to a process that a reload has replaced
+        try:
+            self._connection.request("GET", "/-/healthz")
+            self._connection.getresponse().read()
+        except (OSError, HTTPException):
+            self._connection.close()
+            return False
+        return True
+
+    def _note(self, is_up: bool) -> None:
+        with self._lock:
+            now = max(self._clock.now(), self._probed_at)
+            if is_up:
+                goes_on = self._is_up and now - self._probed_at < _SUSPENDED
+                self._up.append((self._up.pop()[0] if goes_on else now, now))
+            self._is_up, self._probed_at = is_up, now
+
+
+def _enlarge(pipe: int) -> int:
+    """Enlarges a pipe if the system allows it, and returns its capacity in bytes."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
+        return fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)
+    return 64 * 1024

@@ -1,0 +1,98 @@
+"""Counts the prediction requests in HAProxy's log, whose format configs/haproxy.cfg defines.
+
+HAProxy writes one line when it has finished a request, however many replicas it tried.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Mapping
+from functools import lru_cache
+from urllib.parse import unquote
+
+from tondo.features.durations import MILLISECOND
+from tondo.serving.inputs.policy import ServingPolicy
+from tondo.serving.models.desired import DesiredState
+
+Deployed = Mapping[str, int]
+"""The promised latency (µs) of each model and chain that replicas should serve."""
+
+_LINE = re.compile(rb"(-?\d+) (\S\S) (-?\d+) (\S+) (\S+)")
+_PREDICTION = re.compile(
+    r"(?:/t[1-4])?/(?:v1/models/([^/]+)/predict|v2/models/([^/]+)(/versions/[^/]+)?/infer)/?"
+)
+_FAILURES = frozenset({429, 500, 502, 503, 504})
+# HAProxy's termination states: who ended the request, and in which phase.
+_CLIENT_GAVE_UP = frozenset({b"CQ", b"CC", b"CH"})
+_RESPONSE_BROKE_OFF = frozenset({b"SD", b"sD", b"PD", b"DD", b"KD", b"ID", b"RD"})
+_EXCLUDED, _UPLOADING = b"excluded", b"uploading"
+
+
+def deployed_in(state: DesiredState) -> Deployed:
+    """The models and chains of a desired state, with their promised latencies."""
+    names = dict.fromkeys((model.name for model in state.models), ServingPolicy("").late_us)
+    return names | {policy.model: policy.late_us for policy in state.policies}
+
+
+class RequestCounts:
+    """The answered and failed requests of each model.
+
+    Only deployed names and those that a replica has answered for are kept, so made-up names take no
+    memory. Redirects and the client's own mistakes are not counted.
+    """
+
+    def __init__(self) -> None:
+        self._answered = Counter[str]()
+        self._failed = Counter[str]()
+        self._deployed: Deployed = {}
+        self._serving: set[str] = set()
+
+    def deploy(self, deployed: Deployed) -> None:
+        """Replaces the names whose failures count."""
+        self._deployed = deployed
+        self._serving &= deployed.keys()
+
+    def add(self, log: bytes) -> None:
+        """Counts complete lines of the log."""
+        # Most lines are alike, so parsing each distinct one is much faster than parsing all.
+        for line, times in Counter(log.split(b"\n")).items():
+            if match := _LINE.fullmatch(line):
+                status, state, waited_ms, note, path = match.groups()
+                self._count(int(status), state, int(waited_ms) * MILLISECOND, note, path, times)
+
+    def totals(self) -> dict[str, tuple[int, int, int]]:
+        """Answered, failed and late requests by model. Replicas count the late ones."""
+        answered, failed = self._answered, self._failed
+        return {model: (answered[model], failed[model], 0) for model in {*answered, *failed}}
+
+    def _count(
+        self, status: int, state: bytes, waited: int, note: bytes, path: bytes, times: int
+    ) -> None:
+        model, has_version = _model_in(path)
+        if not model:
+            return
+        if state in _CLIENT_GAVE_UP:
+            has_failed = note != _UPLOADING and waited >= self._deployed.get(model, 0)
+        elif state in _RESPONSE_BROKE_OFF:
+            has_failed = status == 200 or status in _FAILURES
+        elif note == _EXCLUDED:
+            return
+        elif status == 200:
+            self._answered[model] += times
+            self._serving.add(model)
+            return
+        elif status == 404:  # which is the right answer until a new model has been loaded
+            has_failed = model in self._serving and not has_version
+        else:
+            has_failed = status in _FAILURES and not state.startswith((b"C", b"c"))
+        if has_failed and model in self._deployed:
+            self._failed[model] += times
+
+
+@lru_cache(maxsize=16_384)
+def _model_in(path: bytes) -> tuple[str, bool]:
+    """The model of a prediction route, or "", and whether the path names a version."""
+    # Like a replica, this decodes the whole path, and then the name once more.
+    match = _PREDICTION.fullmatch(unquote(path.decode("latin-1")))
+    return (unquote(match[1] or match[2]), bool(match[3])) if match else ("", False)
