@@ -177,6 +177,14 @@ class Catalog:
                 known = self._specs[kinds] = revision, resources
             return known[1]
 
+    def creation_times(self, *kinds: str) -> dict[str, int]:
+        """When each resource of these kinds was created (UTC µs), by its address."""
+        marks = ", ".join("?" * len(kinds))
+        query = f"SELECT kind, name, created FROM resources WHERE kind IN ({marks})"
+        with self._reading():
+            rows = self._db.execute(query, kinds).fetchall()
+        return {f"{kind}/{name}": created for kind, name, created in rows}
+
     def revision(self) -> str:
         """Another text after each change of a resource, but not of its status."""
         query = "SELECT position, at FROM events WHERE action != ? ORDER BY position DESC LIMIT 1"

@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Mapping
+import threading
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import orjson
+
+from tondo.app.control.downtime import Downtime, downtime_in, estimates
 from tondo.app.control.service_levels import RECENT, WINDOW, Counts
 from tondo.app.control.small_database import transaction
 from tondo.features.durations import DAY, HOUR, MINUTE
+from tondo.serving.front_door.report import Report
 
-Read = Mapping[str, Mapping[str, tuple[int, int, int]]]
-"""What each replica has counted since its start, by model: answered, failed, late."""
+Read = Mapping[str, Mapping[str, Sequence[int]]]
+"""What each replica or front door has counted since its start, by model: answered, failed, late."""
+_Row = tuple[int, str, int, int, int]
+"""Time, model, and answered, failed and late requests."""
 SPAN = 5 * MINUTE
 """The time of one row. After a day, the rows of an hour are merged."""
 _KEPT = 90 * DAY
@@ -28,7 +38,13 @@ CREATE TABLE IF NOT EXISTS sums (
     length INTEGER, model TEXT, answered INTEGER, failed INTEGER, late INTEGER,
     PRIMARY KEY (length, model)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS summed (length INTEGER PRIMARY KEY, at INTEGER);
+CREATE TABLE IF NOT EXISTS observed (id INTEGER PRIMARY KEY, until INTEGER);
+CREATE TABLE IF NOT EXISTS downtime (start INTEGER PRIMARY KEY, until INTEGER, share REAL);
+CREATE TABLE IF NOT EXISTS estimates (
+    at INTEGER, model TEXT, failed INTEGER, PRIMARY KEY (at, model)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS readings (at INTEGER, uptime REAL, failed INTEGER, counts BLOB);
 """
+"""``readings`` has the new requests of the last minute. Those of front doors have an ``uptime``."""
 _SUMMED = {RECENT: SPAN, WINDOW: HOUR}
 """The lengths of time whose requests are kept added up, and how often that begins anew."""
 _ADD = """ON CONFLICT DO UPDATE SET answered = answered + excluded.answered,
@@ -38,31 +54,60 @@ _MERGE = f"""INSERT INTO spans
     WHERE at < ? AND at % {HOUR} GROUP BY 1, 2 {_ADD}"""
 
 
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """Until when (UTC µs) requests were observed, and the downtime of the last ``WINDOW``.
+
+    ``estimates`` has the failures that were estimated for that downtime, by model: those of the
+    last ``RECENT`` and of the ``WINDOW``. ``rates`` are the requests per µs before ``until``.
+    """
+
+    until: int | None = None
+    downtime: Sequence[Downtime] = ()
+    estimates: Mapping[int, Mapping[str, int]] = field(default_factory=dict)
+    rates: Mapping[str, float] = field(default_factory=dict)
+
+
 class LevelLedger:
-    """Adds up the counts of all replicas. Only the control loop writes to it."""
+    """Adds up the counts of front doors and replicas, and the failures estimated for downtime."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._seen: set[str] = set()
-        self._tidied = 0
+        self._seen: dict[str, int] = {}
+        self._tidied = self._first_write = 0
+        self._lock = threading.Lock()
 
     def add(self, read: Read, now: int) -> None:
-        """Adds what the replicas have counted since they were last read (``now`` in UTC µs)."""
-        with transaction(self._path, _SCHEMA) as db:
-            known = db.execute("SELECT * FROM replicas")
-            last = {(replica, model): Counts(*counts) for replica, model, *counts in known}
-            for replica, models in read.items():
-                for model, counts in models.items():
-                    new = Counts(*counts).since(last.get((replica, model), Counts()))
-                    if new == Counts():
-                        continue
-                    row = (now // SPAN * SPAN, model, new.answered, new.failed, new.late)
-                    db.execute(f"INSERT INTO spans VALUES (?, ?, ?, ?, ?) {_ADD}", row)
-                    sums = [(length, *row[1:]) for length in _SUMMED]
-                    db.executemany(f"INSERT INTO sums VALUES (?, ?, ?, ?, ?) {_ADD}", sums)
-                    seen = (replica, model, *counts)
-                    db.execute("INSERT OR REPLACE INTO replicas VALUES (?, ?, ?, ?, ?)", seen)
-            self._seen.update(read)
+        """Adds what replicas have counted since they were last read (``now`` in UTC µs)."""
+        with self._writing(read, now) as db:
+            _note_reading(db, _add_new(db, read, now), now, uptime=None)
+
+    def observe(self, reports: Sequence[Report], now: int) -> None:
+        """Adds what front doors have counted since they were last read, and their downtime.
+
+        Requests cannot be counted during downtime. As many are taken to have failed as each model
+        would have got at its rate in the last minute of uptime.
+        """
+        if not any(report.up for report in reports):
+            return
+        read = {report.id: report.counts for report in reports}
+        with self._writing(read, now) as db:
+            start = _observed_until(db) or min(report.up[0][0] for report in reports if report.up)
+            end = max(start, *(report.at for report in reports))
+            periods = list(downtime_in(reports, start, end))
+            uptime = end - start - sum(period.length() for period in periods)
+            _note_reading(db, _add_new(db, read, now), now, uptime)
+            if periods:
+                _add_downtime(db, periods, now)
+            db.execute("INSERT OR REPLACE INTO observed VALUES (0, ?)", (end,))
+
+    @contextmanager
+    def _writing(self, read: Read, now: int) -> Iterator[sqlite3.Connection]:
+        with self._lock, transaction(self._path, _SCHEMA) as db:
+            db.execute("BEGIN IMMEDIATE")  # `tondo down` writes too
+            yield db
+            self._seen |= dict.fromkeys(read, now)
+            self._first_write = self._first_write or now
             if now - self._tidied >= HOUR:
                 self._tidy(db, now)
             for length, step in _SUMMED.items():
@@ -70,12 +115,14 @@ class LevelLedger:
                     _sum(db, length, now)
 
     def _tidy(self, db: sqlite3.Connection, now: int) -> None:
-        """Merges and removes old rows. Removes replicas that have been away for an hour."""
-        if self._tidied:
-            replicas = {replica for (replica,) in db.execute("SELECT replica FROM replicas")}
-            ended = [(replica,) for replica in replicas - self._seen]
-            db.executemany("DELETE FROM replicas WHERE replica = ?", ended)
-        self._seen, self._tidied = set(), now
+        """Merges and removes old rows, and forgets replicas that have been gone for hours."""
+        known = [replica for (replica,) in db.execute("SELECT DISTINCT replica FROM replicas")]
+        last_seen = {replica: self._seen.get(replica, self._first_write) for replica in known}
+        ended = [(replica,) for replica, at in last_seen.items() if at < self._tidied - HOUR]
+        db.executemany("DELETE FROM replicas WHERE replica = ?", ended)
+        self._seen, self._tidied = last_seen, now
+        db.execute("DELETE FROM downtime WHERE until < ?", (now - _KEPT,))
+        db.execute("DELETE FROM estimates WHERE at < ?", (now - _KEPT,))
         yesterday = (now - DAY) // HOUR * HOUR
         db.execute(_MERGE, (yesterday,))
         db.execute(f"DELETE FROM spans WHERE at < ? AND at % {HOUR}", (yesterday,))
@@ -114,11 +161,121 @@ class LevelLedger:
             WHERE model = ? AND at >= ? ORDER BY at"""
         return [(span, Counts(*counts)) for span, *counts in self._read(query, model, at)]
 
+    def last_minute(self, now: int) -> dict[str, Counts]:
+        """The requests that were counted in the last minute, for the models with failures."""
+        if not self._read("SELECT 1 FROM readings WHERE at > ? AND failed LIMIT 1", now - MINUTE):
+            return {}
+        answered, failed = Counter[str](), Counter[str]()
+        for (counts,) in self._read("SELECT counts FROM readings WHERE at > ?", now - MINUTE):
+            for model, (answers, failures) in orjson.loads(counts).items():
+                answered[model] += answers
+                failed[model] += failures
+        return {model: Counts(answered[model], count) for model, count in failed.items() if count}
+
+    def coverage(self, now: int, *, has_rates: bool = False) -> Coverage:
+        """Which time the counts of ``lately`` cover. Rates take a while, so they are optional."""
+        if not self._path.exists():
+            return Coverage()
+        with transaction(self._path, _SCHEMA) as db:
+            periods = db.execute("SELECT * FROM downtime WHERE until > ?", (now - WINDOW,))
+            return Coverage(
+                _observed_until(db),
+                [Downtime(*period) for period in periods],
+                {length: _estimated(db, length, now) for length in _SUMMED},
+                _rates(db) if has_rates else {},
+            )
+
     def _read(self, query: str, *values: str | int) -> list[tuple[Any, ...]]:
         if not self._path.exists():
             return []
         with transaction(self._path, _SCHEMA) as db:
             return db.execute(query, values).fetchall()
+
+
+def _add_new(db: sqlite3.Connection, read: Read, now: int) -> list[_Row]:
+    """Adds what has been counted since the last read, and returns it."""
+    rows, totals = list[_Row](), []
+    query = "SELECT model, answered, failed, late FROM replicas WHERE replica = ?"
+    for replica, models in read.items():
+        known = {model: counts for model, *counts in db.execute(query, (replica,))}
+        for model, counts in models.items():
+            before = known.get(model, (0, 0, 0))
+            answered, failed, late = (new - old for new, old in zip(counts, before, strict=True))
+            # Fewer than before means that another writer has added a later report.
+            if (answered or failed or late) and min(answered, failed, late) >= 0:
+                rows.append((now // SPAN * SPAN, model, answered, failed, late))
+                totals.append((replica, model, *counts))
+    db.executemany("INSERT OR REPLACE INTO replicas VALUES (?, ?, ?, ?, ?)", totals)
+    _add_rows(db, rows, now)
+    return rows
+
+
+def _add_rows(db: sqlite3.Connection, rows: Sequence[_Row], now: int) -> None:
+    db.executemany(f"INSERT INTO spans VALUES (?, ?, ?, ?, ?) {_ADD}", rows)
+    for length in _SUMMED:
+        start = _start_of_sum(db, length, now)
+        sums = [(length, *row[1:]) for row in rows if row[0] >= start]
+        db.executemany(f"INSERT INTO sums VALUES (?, ?, ?, ?, ?) {_ADD}", sums)
+
+
+def _note_reading(
+    db: sqlite3.Connection, rows: Iterable[_Row], now: int, uptime: float | None
+) -> None:
+    """Keeps new requests for a minute: one of ``uptime`` (µs), or without it one of the clock."""
+    counts: dict[str, tuple[int, int]] = {}
+    for _, model, answered, failed, _ in rows:
+        before = counts.get(model, (0, 0))
+        counts[model] = before[0] + answered, before[1] + failed
+    if counts or uptime:
+        reading = now, uptime, sum(failed for _, failed in counts.values()), orjson.dumps(counts)
+        db.execute("INSERT INTO readings VALUES (?, ?, ?, ?)", reading)
+    later_uptime = "SELECT TOTAL(uptime) FROM readings AS later WHERE later.rowid > readings.rowid"
+    is_old = f"at <= ? AND (uptime IS NULL OR ({later_uptime}) >= {MINUTE})"
+    db.execute(f"DELETE FROM readings WHERE {is_old}", (now - MINUTE,))
+
+
+def _rates(db: sqlite3.Connection) -> dict[str, float]:
+    """The requests per µs to each model in the last minute of uptime."""
+    requests, total = Counter[str](), 0.0
+    for uptime, counts in db.execute("SELECT uptime, counts FROM readings WHERE uptime NOT NULL"):
+        total += uptime
+        requests.update({model: sum(each) for model, each in orjson.loads(counts).items()})
+    return {model: count / total for model, count in requests.items()} if total else {}
+
+
+def _add_downtime(db: sqlite3.Connection, periods: Sequence[Downtime], now: int) -> None:
+    for start, end, share in periods:
+        longer = "UPDATE downtime SET until = ? WHERE until = ? AND share = ?"
+        if not db.execute(longer, (end, start, share)).rowcount:
+            db.execute("INSERT INTO downtime VALUES (?, ?, ?)", (start, end, share))
+    # Older parts are longer, or a month's outage of 5,000 models would take millions of rows.
+    steps = ((DAY, _KEPT), (HOUR, DAY), (SPAN, RECENT + SPAN))
+    cuts = {cut for step, back in steps for cut in range((now - back) // step * step, now, step)}
+    failures = estimates(periods, _rates(db), sorted(cuts))
+    rows = [(at // SPAN * SPAN, model, 0, failed, 0) for at, model, failed in failures]
+    _add_rows(db, rows, now)
+    more = "ON CONFLICT DO UPDATE SET failed = failed + excluded.failed"
+    parts = [(at, model, failed) for at, model, _, failed, _ in rows]
+    db.executemany(f"INSERT INTO estimates VALUES (?, ?, ?) {more}", parts)
+
+
+def _estimated(db: sqlite3.Connection, length: int, now: int) -> dict[str, int]:
+    """The estimates among the failures of ``lately``, whose older spans have been merged."""
+    query = """SELECT model, SUM(failed) FROM estimates
+        WHERE at >= :start AND at - at % :step >= :start GROUP BY model"""
+    values = {"start": _start_of_sum(db, length, now), "step": _SUMMED[length]}
+    return dict(db.execute(query, values))
+
+
+def _observed_until(db: sqlite3.Connection) -> int | None:
+    row = db.execute("SELECT until FROM observed").fetchone()
+    return row[0] if row else None
+
+
+def _start_of_sum(db: sqlite3.Connection, length: int, now: int) -> int:
+    """The first span that ``lately`` counts (UTC µs)."""
+    at = _summed_at(db, length)
+    return ((at if now - at < 2 * _SUMMED[length] else now) - length) // SPAN * SPAN
 
 
 def _summed_at(db: sqlite3.Connection, length: int) -> int:

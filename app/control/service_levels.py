@@ -41,6 +41,36 @@ class Counts:
         )
 
 
+@dataclass(frozen=True, slots=True)
+class Period:
+    """The requests to a model in a period of this ``length``, and its downtime (both in µs).
+
+    The failed requests include those ``estimated`` for the downtime. If the end of the period is
+    ``unobserved`` (µs), nobody knows whether the platform was up.
+    """
+
+    counts: Counts
+    length: int
+    estimated: int = 0
+    downtime: float = 0.0
+    unobserved: int = 0
+
+    @property
+    def availability(self) -> float | None:
+        """The share of requests that were answered; None without requests, or if it is unknown."""
+        if self.unobserved or not self.counts.requests:
+            return None
+        share = self.counts.answered / self.counts.requests
+        if self.downtime and not self.estimated:  # requests were too rare for an estimate
+            return share * max(1 - self.downtime / self.length, 0.0)
+        return share
+
+
+def percent(share: float) -> str:
+    """A share with enough digits for five nines. Only exactly 1 is shown as 100%."""
+    return f"{share if share >= 1 else min(share, 0.99999):.3%}"
+
+
 def spent(counts: Counts, availability: float) -> float | None:
     """The failures as a multiple of those that the promised availability allows.
 

@@ -29,6 +29,7 @@ from tondo.app.control.service_levels import WINDOW, is_spent
 from tondo.app.errors import Unavailable
 from tondo.app.lifecycle.alerting import Alerting
 from tondo.app.lifecycle.chores import Adaptations, Chores, Monitors, Rollouts, end_lost_runs
+from tondo.app.lifecycle.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
 from tondo.app.lifecycle.head import haproxy_binary
 from tondo.app.lifecycle.outages import Outages
 from tondo.app.lifecycle.replica import build_replica
@@ -59,12 +60,15 @@ from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineReads
 from tondo.serving import on_ray as predictors
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own, Whose
+from tondo.serving.front_door.on_ray import publish_deployed
+from tondo.serving.front_door.request_counts import deployed_in
 from tondo.serving.logs import log_as_json
 from tondo.serving.models.desired import DesiredState, load_state
 
 _log = logging.getLogger("tondo.control")
 _STATUS_SECONDS = 5.0
 _STANDBY_S = _PUBLISH_S = 60.0
+_FRONT_DOORS_S = 3.0
 _OFTEN = 20 * SECOND
 T = TypeVar("T")
 
@@ -80,6 +84,10 @@ def build_plane(home: str) -> ControlPlane:
     tables = PublishedTables(platform) if platform.settings.lake.catalog else None
     if tables is not None:
         keep(tables.update, _PUBLISH_S, "tables cannot be published")
+    levels = LevelLedger(platform.home.levels)
+    if counts_at_front_door():  # in a thread, because the loop is slow while replicas are missing
+        keep(FrontDoors(platform, levels).follow, _FRONT_DOORS_S, "requests cannot be counted")
+    chores = _chores(platform, catalog, gallery, Outages(platform, tables), levels)
     return ControlPlane(
         catalog,
         gallery,
@@ -98,7 +106,8 @@ def build_plane(home: str) -> ControlPlane:
         fill_schemas=platform.with_table_schemas,
         sizes=platform.table_sizes,
         staging_timeout_us=int(settings.staging_timeout_s * SECOND),
-        chores=_chores(platform, catalog, gallery, Outages(platform, tables)),
+        chores=chores,
+        report=partial(chores.report, "Reconcile"),
         caches=platform.settings.online.cache_actors,
         gate=partial(consistency_gate, platform),
         spent=partial(budget_is_spent, platform),
@@ -106,8 +115,10 @@ def build_plane(home: str) -> ControlPlane:
     )
 
 
-def _chores(platform: Platform, catalog: Catalog, gallery: Registry, outages: Outages) -> Chores:
-    clock, levels = platform.clock, LevelLedger(platform.home.levels)
+def _chores(
+    platform: Platform, catalog: Catalog, gallery: Registry, outages: Outages, levels: LevelLedger
+) -> Chores:
+    clock = platform.clock
     upkeep, alerting = platform.settings.lake.maintain_s * SECOND, Alerting(platform, catalog)
     monitors = Monitors(catalog, clock, partial(check_monitors, platform))
     adaptations = Adaptations(catalog, clock, partial(adapt_experiment, platform))
@@ -136,6 +147,7 @@ def _chores(platform: Platform, catalog: Catalog, gallery: Registry, outages: Ou
             "ApplyRules": (_OFTEN, rules),
             "SpreadReplicas": (_OFTEN, partial(spread_replicas, platform)),
         },
+        alerting.note_chore,
     )
 
 
@@ -200,10 +212,13 @@ def _start_alone(platform: Platform, kind: str, subject: str, command: list[str]
 
 
 def read_outcomes(platform: Platform, levels: LevelLedger) -> None:
-    """Adds to the ledger how requests have ended."""
-    counts = _answer(predictors.outcomes, platform.settings.serving.places, _STATUS_SECONDS)
-    if counts is not None:
-        levels.add(counts, platform.clock.now())
+    """Adds to the ledger what only replicas can count, which is everything without HAProxy."""
+    places, is_direct = platform.settings.serving.places, counts_at_front_door()
+    reports = _answer(predictors.outcomes, places, _STATUS_SECONDS, is_direct) or []
+    if is_direct:
+        levels.add({report.id: report.counts for report in reports}, platform.clock.now())
+    else:
+        levels.observe(reports, platform.clock.now())
 
 
 def _answer(ask: Callable[..., T], *arguments: Any) -> T | None:
@@ -243,6 +258,7 @@ class RayWorld:
         """Sends the desired models to every replica."""
         try:
             self._tell_nodes()  # for replicas that start meanwhile
+            publish_deployed(deployed_in(state))
             predictors.set_models(self._places, state)
         except Exception as error:
             raise Unavailable(f"Serve does not answer: {type(error).__name__}: {error}") from error
@@ -334,6 +350,7 @@ def build_cache(home: str) -> OnlineReads:
 def start_serve(platform: Platform) -> None:
     """Starts Serve with its HAProxy, unless it is running."""
     http = platform.settings.http
+    publish_saved_state(platform)
     # Serve replaces an HAProxy that was too slow to start; running an application waits for it.
     with suppress(TimeoutError, RayActorError):
         serve.start(http_options={"host": http.host, "port": http.port})

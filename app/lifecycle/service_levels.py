@@ -5,20 +5,24 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import cached_property
+from dataclasses import dataclass, field, replace
+from functools import cache, cached_property
 from typing import Any, NamedTuple
 
+from tondo.app.control.alert_book import AlertBook
+from tondo.app.control.chains import chains_in
+from tondo.app.control.downtime import Downtime
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.policies import projects_in, served_models, services_of
 from tondo.app.control.resources import Resource
-from tondo.app.control.service_levels import RECENT, WINDOW, Counts, spent
+from tondo.app.control.service_levels import RECENT, WINDOW, Counts, Period, spent
+from tondo.app.control.serving_health import Health, Signs
 from tondo.app.control.specs import ProjectSpec
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.monitoring.freshness import Freshness, freshness_of
 from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
-from tondo.features.durations import duration
+from tondo.features.durations import MINUTE, SECOND, duration
 from tondo.features.library import Library
 from tondo.features.offline.lake import Lake
 from tondo.features.plan import resolve
@@ -26,21 +30,25 @@ from tondo.features.sources import Source
 
 Data = dict[str, Any]
 _SECONDS = 10.0
+_NONE = Counts()
+_STALE = MINUTE
+"""Counts arrive every few seconds, so after this time nobody is counting."""
 
 
 class ModelLevels(NamedTuple):
-    """A deployed model, what its project promises, and how the requests to it ended."""
+    """A deployed model or chain, what its project promises, and how the requests to it ended."""
 
     model: str
     deployment: Resource
     promised: ProjectSpec
-    month: Counts
-    hour: Counts
+    month: Period
+    hour: Period
+    health: Health
 
     @property
     def budget_left(self) -> float | None:
         """The share of the error budget that is left; None if there are too few requests."""
-        used = spent(self.month, self.promised.slo.availability)
+        used = spent(self.month.counts, self.promised.slo.availability)
         return None if used is None else max(1 - used, 0.0)
 
     def data(self) -> Data:
@@ -48,6 +56,7 @@ class ModelLevels(NamedTuple):
         slo = self.promised.slo
         return {
             "deployment": self.deployment.name,
+            "kind": self.deployment.kind,
             "model": self.model,
             "project": self.deployment.project,
             "tier": self.promised.tier,
@@ -59,26 +68,72 @@ class ModelLevels(NamedTuple):
             "month": _counts(self.month),
             "hour": _counts(self.hour),
             "budgetLeft": self.budget_left,
-            "burnRate": spent(self.hour, slo.availability),
+            "burnRate": spent(self.hour.counts, slo.availability),
+            **self.health._asdict(),
         }
 
 
 def measured(platform: Platform, project: str = "") -> list[ModelLevels]:
-    """All deployed models, or those of a project. Raises NotFound if there is no such project."""
+    """All deployed models and chains, or those of a project. Raises NotFound for the project."""
+    observed = _Observed(platform)
     with platform.catalog() as catalog:
         if project:
             catalog.get("Project", project)
-        resources = catalog.resources("Deployment", "Project")
-    projects, now = projects_in(resources), platform.clock.now()
-    ledger, none = LevelLedger(platform.home.levels), Counts()
-    month, hour = ledger.lately(WINDOW, now), ledger.lately(RECENT, now)
-    return [
-        ModelLevels(
-            model, each, projects[each.project], month.get(model, none), hour.get(model, none)
+        resources = catalog.resources("Chain", "Deployment", "Project")
+        created = catalog.creation_times("Chain", "Deployment") if observed.downtime else {}
+    projects, levels = projects_in(resources), []
+    for model, each in (served_models(resources) | dict(chains_in(resources))).items():
+        if project in ("", each.project):
+            promised, since = projects[each.project], created.get(each.address, 0)
+            month, hour = (observed.period(model, length, since) for length in (WINDOW, RECENT))
+            health = observed.signs.health(model, each.address, promised.slo.availability)
+            levels.append(ModelLevels(model, each, promised, month, hour, health))
+    return levels
+
+
+class _Observed:
+    """What the ledger has, and what became of the time since its last entry."""
+
+    def __init__(self, platform: Platform) -> None:
+        self._now = now = platform.clock.now()
+        ledger, is_running = LevelLedger(platform.home.levels), platform.cluster() is not None
+        self._counts = {length: ledger.lately(length, now) for length in (WINDOW, RECENT)}
+        self._coverage = coverage = ledger.coverage(now, has_rates=not is_running)
+        self._unobserved, self._ongoing = 0, Downtime(now, now)
+        self.downtime = list(coverage.downtime)
+        if is_running:
+            silence = now - (coverage.until or _started_at(platform))
+            self._unobserved = silence if silence > _STALE else 0
+        elif coverage.until is not None:  # the ledger gets this downtime at the next start
+            self._ongoing = Downtime(coverage.until, now)
+            self.downtime.append(self._ongoing)
+        self._downtime_since = cache(lambda at: sum(each.length(at) for each in self.downtime))
+        alerts, _ = AlertBook(platform.home.alerts).read(now)
+        self.signs = Signs(
+            is_running=is_running,
+            has_door=not any(
+                end == coverage.until and share == 1 for _, end, share in self.downtime
+            ),
+            unobserved=self._unobserved,
+            last_minute=ledger.last_minute(now),
+            alerts={alert.resource: alert.text for alert in alerts if alert.ended is None},
         )
-        for model, each in served_models(resources).items()
-        if project in ("", each.project)
-    ]
+
+    def period(self, model: str, length: int, created_at: int) -> Period:
+        """The last ``length`` of a model. Downtime before it was deployed does not count."""
+        counts, start = self._counts[length].get(model, _NONE), max(self._now - length, created_at)
+        estimated = self._coverage.estimates.get(length, {}).get(model, 0)
+        if more := round(self._coverage.rates.get(model, 0) * self._ongoing.length(start)):
+            counts = replace(counts, failed=counts.failed + more)
+        downtime, unobserved = self._downtime_since(start), min(self._unobserved, length)
+        return Period(counts, self._now - start, estimated + more, downtime, unobserved)
+
+
+def _started_at(platform: Platform) -> int:
+    """When the running platform was started or restarted (UTC µs)."""
+    with suppress(FileNotFoundError):
+        return platform.home.cluster.stat().st_mtime_ns // 1_000
+    return platform.clock.now()
 
 
 def service_levels(
@@ -96,20 +151,24 @@ def service_levels(
         services = services_of(catalog.resources("ModelFamily"))
     sources, rows = _Sources(platform, platform.clock.now()), list[Data]()
     for model in models:
-        service = services.get(model.deployment.spec["family"], "")
-        freshness = sources.of(service, model.promised.slo.freshness)
+        service = services.get(model.deployment.spec.get("family", ""))  # a chain has none
+        freshness = sources.of(service, model.promised.slo.freshness) if service else []
         rows.append({**model.data(), "freshness": freshness})
     return rows
 
 
-def _counts(counts: Counts) -> Data:
-    requests, answered = counts.requests, counts.answered
+def _counts(period: Period) -> Data:
+    counts = period.counts
     return {
-        "requests": requests,
+        "requests": counts.requests,
         "failed": counts.failed,
         "late": counts.late,
-        "availability": answered / requests if requests else None,
-        "lateShare": counts.late / answered if answered else None,
+        "availability": period.availability,
+        # Replicas and front doors are read at different times.
+        "lateShare": min(counts.late / counts.answered, 1.0) if counts.answered else None,
+        "estimated": period.estimated,
+        "downSeconds": period.downtime / SECOND,
+        "unobservedSeconds": period.unobserved / SECOND,
     }
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Annotated, Any
 
 import typer
 
-from tondo.app.surface.output import Output, OutputOption, show_list
+from tondo.app.surface.output import Output, OutputOption, note, show_list
 from tondo.app.surface.session import here
 
 Row = Mapping[str, Any]
@@ -23,14 +23,39 @@ def slo(
         "DEPLOYMENT": lambda row: row["deployment"],
         "TIER": lambda row: row["tier"],
         "PROMISED": lambda row: _share(row["promised"]["availability"]),
-        "30 DAYS": lambda row: _share(row["month"]["availability"]),
-        "LAST HOUR": lambda row: _share(row["hour"]["availability"]),
+        "30 DAYS": lambda row: _availability(row["month"]),
+        "LAST HOUR": lambda row: _availability(row["hour"]),
         "BUDGET LEFT": _left,
         "BURN RATE": lambda row: row["burnRate"],
         "LATE": lambda row: _share(row["month"]["lateShare"]),
         "STALE": lambda row: [each["source"] for each in row["freshness"] if each["stale"]] or None,
     }
+    if any(row["month"]["downSeconds"] for row in rows):
+        columns["DOWNTIME"] = lambda row: _seconds(row["month"]["downSeconds"])
+        columns["ESTIMATED FAILURES"] = lambda row: row["month"]["estimated"]
     show_list(rows, columns, output, none="no deployments yet")
+    if output is Output.table:
+        for line in _notes(rows):
+            note(line)
+
+
+def _notes(rows: Sequence[Row]) -> Iterator[str]:
+    """Explains the figures that were not measured."""
+    if any(row["month"]["downSeconds"] for row in rows):
+        yield (
+            "Requests cannot be counted while the front door is down. The figures include failures "
+            "estimated from each model's request rate before the downtime."
+        )
+    if unobserved := max((row["month"]["unobservedSeconds"] for row in rows), default=0):
+        yield f"No requests have been counted for {_seconds(unobserved)}. Run: tondo status"
+
+
+def _availability(period: Row) -> str | None:
+    return "unknown" if period["unobservedSeconds"] else _share(period["availability"])
+
+
+def _seconds(seconds: float) -> str | None:
+    return f"{seconds:,.{2 if seconds < 10 else 0}f} s" if seconds else None
 
 
 def _left(row: Row) -> str:
@@ -42,5 +67,6 @@ def _left(row: Row) -> str:
 
 
 def _share(part: float | None) -> str | None:
-    """A share in percent, with enough digits for five nines."""
-    return None if part is None else f"{part:.3%}"
+    from tondo.app.control.service_levels import percent
+
+    return None if part is None else percent(part)

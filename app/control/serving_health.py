@@ -1,0 +1,80 @@
+"""Whether a deployment serves its clients right now, whatever its phase: pure functions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple
+
+from tondo.app.control.outages import FRONT_DOOR, ONLINE_STORE, PREDICTORS
+from tondo.app.control.service_levels import Counts
+from tondo.features.durations import MINUTE
+
+Data = Mapping[str, Any]
+
+
+class Health(NamedTuple):
+    """The state of a deployment, and the reason unless it is ``ok``."""
+
+    state: Literal["ok", "failing", "at risk", "down", "unknown"] = "ok"
+    problem: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Signs:
+    """What is known of the platform right now.
+
+    ``unobserved`` is for how long (µs) no requests have been counted, if that is unusual.
+    ``last_minute`` has the requests by model, and ``alerts`` the text of open ones by resource.
+    """
+
+    is_running: bool = True
+    has_door: bool = True
+    unobserved: int = 0
+    last_minute: Mapping[str, Counts] = field(default_factory=dict)
+    alerts: Mapping[str, str] = field(default_factory=dict)
+
+    def health(self, model: str, address: str, promised: float) -> Health:
+        """The health of the deployment or chain at ``address``, which promises an availability."""
+        if not self.is_running:
+            return Health("down", "the platform is not running")
+        if self.unobserved:
+            minutes = self.unobserved // MINUTE
+            return Health("unknown", f"no requests have been counted for {minutes:,} min")
+        if not self.has_door:
+            return Health("down", "the front door does not answer")
+        counts = self.last_minute.get(model)
+        if counts is not None and counts.answered < counts.requests * promised:
+            failed = f"{counts.failed:,} of {counts.requests:,} requests"
+            return Health("failing", f"{failed} failed in the last minute")
+        if address in self.alerts:
+            return Health("at risk", self.alerts[address])
+        # The text of these alerts may name what belongs to other projects.
+        for part in (FRONT_DOOR, PREDICTORS, ONLINE_STORE):
+            if part in self.alerts:
+                return Health("at risk", f"{part} has an open alert")
+        return Health()
+
+
+def with_unhealthy(needed: Sequence[Data], levels: Iterable[Data]) -> list[Data]:
+    """What needs attention, plus the unhealthy deployments that it does not account for yet.
+
+    ``levels`` are the rows of ``tondo slo``. A problem of the whole platform is listed once, for
+    readers who would otherwise see nothing of it.
+    """
+    named = {(row["kind"], row["name"]) for row in needed}
+    more: dict[tuple[str, str], Data] = {}
+    for row in levels:
+        kind, name = row.get("kind", "Deployment"), row["deployment"]
+        state = row.get("state", "ok")  # servers of earlier releases send neither
+        if state == "ok" or (kind, name) in named:
+            continue
+        if state == "failing":
+            hint = "Run: tondo slo"
+        elif needed and state != "unknown":
+            continue
+        else:
+            kind, name, hint = "Platform", "serving", "Run: tondo status"
+        about = {"text": row["problem"], "hint": hint, "since": None}
+        more.setdefault((kind, name), {"kind": kind, "name": name, **about})
+    return [*needed, *more.values()]

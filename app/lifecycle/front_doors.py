@@ -1,0 +1,60 @@
+"""Connects the front doors of a cluster with the ledger of service levels."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from dataclasses import dataclass
+
+from tondo.app.control.level_ledger import LevelLedger
+from tondo.app.lifecycle.head import haproxy_binary
+from tondo.app.platform.compose import Platform
+from tondo.features.durations import MINUTE
+from tondo.features.errors import DamagedData
+from tondo.serving.environment import observes_haproxy
+from tondo.serving.front_door import on_ray as doors
+from tondo.serving.front_door.request_counts import deployed_in
+from tondo.serving.models.desired import load_state
+
+_ENDED = 10 * MINUTE
+"""A report that is so much older than the newest one is removed once it has been read."""
+
+
+def counts_at_front_door() -> bool:
+    """Whether the cluster that runs this process counts requests at HAProxy."""
+    return haproxy_binary() is not None and observes_haproxy(os.environ)
+
+
+def publish_saved_state(platform: Platform) -> None:
+    """Tells the front doors what is deployed, according to the file that replicas start from."""
+    with suppress(DamagedData):  # the replicas report it
+        if (state := load_state(platform.home.serving_state)) is not None:
+            doors.publish_deployed(deployed_in(state))
+
+
+def read_last_counts(platform: Platform) -> None:
+    """Adds what the front doors have counted to the ledger, before they are stopped."""
+    LevelLedger(platform.home.levels).observe(doors.reports(), platform.clock.now())
+
+
+@dataclass(slots=True, eq=False)
+class FrontDoors:
+    """Keeps the front doors and the ledger up to date with each other."""
+
+    platform: Platform
+    levels: LevelLedger
+    _published: int = 0
+
+    def follow(self) -> None:
+        """Publishes what is deployed if that has changed, and reads all reports."""
+        with suppress(FileNotFoundError):
+            changed = self.platform.home.serving_state.stat().st_mtime_ns
+            if changed != self._published:
+                publish_saved_state(self.platform)
+                self._published = changed
+        reports = doors.reports()
+        self.levels.observe(reports, self.platform.clock.now())
+        newest = max((report.at for report in reports), default=0)
+        for report in reports:
+            if report.at < newest - _ENDED:
+                doors.remove(report)
