@@ -11,6 +11,7 @@ from rich.console import Console, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from tondo.app.control.serving_health import with_unhealthy
 from tondo.app.surface.output import brief, counted
 from tondo.app.surface.recent_traffic import between
 
@@ -29,7 +30,7 @@ def plain(before: Data, now: Data) -> str:
 
 def drawn(before: Data, now: Data) -> RenderableType:
     """The page. Rates and latencies are of the time between the two looks."""
-    parts = [_needed(now["needed"]), Text()]
+    parts = [_needed(with_unhealthy(now["needed"], now["deployments"])), Text()]
     if now["deployments"]:
         parts += [_tiers(now["deployments"]), Text(), _deployments(before, now)]
     else:
@@ -77,6 +78,10 @@ def _budget(left: Sequence[float]) -> Text:
 def _deployments(before: Data, now: Data) -> Table:
     """The busiest first."""
     table = _table("DEPLOYMENT", "REQ/S", "P50 MS", "P99 MS", "FAILED", "DEGRADED", "BUDGET")
+    # Replicas know nothing of the requests that did not reach them.
+    has_states = any(row.get("state", "ok") != "ok" for row in now["deployments"])
+    if has_states:
+        table.add_column("STATE", no_wrap=True)
     seconds = (_moment(now) - _moment(before)).total_seconds()
     earlier = {row["deployment"]: row["traffic"] for row in before["deployments"]}
     found = [
@@ -89,7 +94,8 @@ def _deployments(before: Data, now: Data) -> Table:
             *(_milliseconds(new.quantile(share)) for share in (0.5, 0.99)),
             *(_share(new.share(some)) for some in (new.failed, new.degraded)),
         ]
-        table.add_row(row["deployment"], *cells, _budget(left))
+        state = [Text(row["state"], "" if row["state"] == "ok" else "red")] if has_states else []
+        table.add_row(row["deployment"], *cells, _budget(left), *state)
     return table
 
 

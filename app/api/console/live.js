@@ -9,7 +9,8 @@ function isInUse() {
 }
 
 async function refresh() {
-  const answer = isInUse() ? null : await fetch(location.href).catch(() => ({ ok: false }));
+  const answer = isInUse() ? null : await fetch(location.href, { signal: AbortSignal.timeout(15000) }).catch(() => ({ ok: false }));
+  main.classList.toggle("paused", !answer); // a state that is not refreshed must not stay green
   if (answer?.redirected) return location.reload();
   if (answer) main.classList.toggle("old", !answer.ok);
   if (answer?.ok) {

@@ -24,7 +24,8 @@ from tondo.app.control.documents import document_of
 from tondo.app.control.history import history_of
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.progress import progress_of
-from tondo.app.control.service_levels import RECENT
+from tondo.app.control.service_levels import RECENT, percent
+from tondo.app.control.serving_health import Health, with_unhealthy
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments.page import report_page
@@ -62,13 +63,15 @@ def home(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
     """What needs attention, what is promised, and what changed."""
     is_seen = cache(partial(who.may, Role.VIEWER))  # asked of thousands of deployments
     levels = [each for each in measured(platform) if is_seen(each.deployment.project)]
+    unhealthy = (each.data() for each in levels if each.health.state != "ok")
     return page(
         "home",
         who,
-        needed=needed(platform, who),
+        needed=with_unhealthy(needed(platform, who), unhealthy),
+        share=percent,
         levels=[each.data() for each in nsmallest(_WORST, levels, key=_strain)],
         total=len(levels),
-        requests=sum(each.hour.requests for each in levels),
+        requests=sum(each.hour.counts.requests for each in levels),
         charts=_answers(request, platform) if who.may(Role.VIEWER, EVERYWHERE) else [],
         changes=_changes(platform, who, 10),
     )
@@ -86,9 +89,11 @@ def deployments(platform: Installed, who: Caller, find: str = "", after: str = "
     stored, following = page_of(
         platform, who, "Deployment", limit=_PAGE, after=after, named=find.strip()
     )
+    health = _health(platform)
     rows = [
         {
             "name": each.resource.name,
+            "health": health.get(each.resource.address),
             "project": each.resource.project,
             "phase": each.status.phase,
             "version": (pushed := progress_of(each.status).pushed) and pushed.version,
@@ -106,13 +111,14 @@ def deployment(platform: Installed, who: Caller, deployment: str) -> HTMLRespons
         stored = catalog.get("Deployment", deployment)
         events = own_events(who, history_of(catalog, "Deployment", deployment))
     spec, name = DeploymentSpec.model_validate(stored.resource.spec), stored.resource.name
-    rollout = operations.rollout(platform, deployment)
+    rollout = operations.rollout(platform, who, deployment)
     versions = {rollout["current"], rollout["candidate"]} - {None}
     return page(
         "deployment",
         who,
         charts=course_of(platform, name, spec, versions, events),
         **rollout,
+        health=_health(platform).get(stored.resource.address),
         family=spec.family,
         project=stored.resource.project,
         orders=_ORDERS,
@@ -301,10 +307,16 @@ def _changes(platform: Platform, who: Identity, limit: int) -> list[Data]:
     return latest(platform, limit, is_seen)
 
 
-def _strain(level: ModelLevels) -> tuple[float, int]:
-    """Sorts the least error budget first, and deployments that are hardly asked last."""
+def _health(platform: Platform) -> dict[str, Health]:
+    """The deployments that do not serve their clients well, by address."""
+    levels = measured(platform)
+    return {each.deployment.address: each.health for each in levels if each.health.state != "ok"}
+
+
+def _strain(level: ModelLevels) -> tuple[bool, float, int]:
+    """Sorts failing deployments first, then by error budget, and those hardly asked last."""
     left = level.budget_left
-    return 2.0 if left is None else left, level.promised.tier
+    return level.health.state != "failing", 2.0 if left is None else left, level.promised.tier
 
 
 def _champion(platform: Platform, family: str) -> str:
