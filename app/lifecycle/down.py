@@ -6,7 +6,7 @@ import contextlib
 import shutil
 import signal
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 import psutil
 
@@ -42,7 +42,7 @@ def down(platform: Platform, report: Report) -> str:
 def _stop(platform: Platform, cluster: Cluster, report: Report) -> str:
     report("finishing work in flight", 0, _STEPS)
     if cluster.alive() and not is_starting(platform.home.ray_log, cluster):
-        _finish(cluster, platform.settings.serving.places)
+        _finish(cluster, platform)
     if not cluster.owned:
         platform.home.cluster.unlink(missing_ok=True)
         return f"down: left the cluster at {cluster.address}, which keeps running"
@@ -70,21 +70,23 @@ def await_stop(platform: Platform) -> None:
     raise Unavailable("Ray has ended unexpectedly", f"Read {platform.home.ray_log}.")
 
 
-def _finish(cluster: Cluster, places: Sequence[int]) -> None:
+def _finish(cluster: Cluster, platform: Platform) -> None:
     """Flushes the prediction log and stops the control loop. A failure loses no data."""
     # In a thread, because connecting to a head that dies meanwhile blocks forever inside Ray.
-    request = threading.Thread(target=_ask_to_finish, args=[cluster, places], daemon=True)
+    request = threading.Thread(target=_ask_to_finish, args=[cluster, platform], daemon=True)
     request.start()
     while request.is_alive() and cluster.alive():
         request.join(_POLL_SECONDS)
 
 
-def _ask_to_finish(cluster: Cluster, places: Sequence[int]) -> None:
+def _ask_to_finish(cluster: Cluster, platform: Platform) -> None:
+    from tondo.app.lifecycle.front_doors import read_last_counts
     from tondo.app.lifecycle.plane_on_ray import finish
     from tondo.app.platform.jobs import stop_chores
 
     with contextlib.suppress(Exception):
-        finish(connect(cluster), places, remove=not cluster.owned)
+        finish(connect(cluster), platform.settings.serving.places, remove=not cluster.owned)
+        read_last_counts(platform)
     with contextlib.suppress(Exception):
         if not cluster.owned:  # our own cluster's chores end with it
             stop_chores(cluster)
