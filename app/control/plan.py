@@ -185,8 +185,8 @@ def _shared_storage(written: Sequence[Resource], resources: Sequence[Resource]) 
     """Warnings for new or changed sources that use the table or stream of another project."""
     projects: dict[tuple[str, str], set[str]] = {}
     for source in (each for each in resources if each.kind == "Source" and each.project):
-        for name in names_of(source):
-            projects.setdefault(name, set()).add(source.project)
+        for space, name in names_of(source):
+            projects.setdefault((space, name), set()).add(source.project)
     for source in (each for each in written if each.kind == "Source" and each.project):
         for space, name in names_of(source):
             others = sorted(projects[space, name] - {source.project})

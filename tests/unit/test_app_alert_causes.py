@@ -80,6 +80,7 @@ def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
 
 
 def test_a_refused_first_version_alerts_until_one_is_served(bench: AlertBench) -> None:
+    """It stays one alert across a restart."""
     bench.judge.refused[bench.register()] = Verdict("a byte is wrong")
     bench.deploy()
     assert (
@@ -109,6 +110,7 @@ def test_waiting_too_long_for_a_version_alerts_until_deletion(bench: AlertBench)
 
 
 def test_a_served_version_that_no_longer_loads_alerts(steady: AlertBench) -> None:
+    """The alert has the reason, and stays open while the replicas do not answer."""
     steady.world.unloadable[steady.gallery.get(FAMILY, 1).digest] = "its file is gone"
     steady.world.forget()
     assert steady.tick() == {}
@@ -122,6 +124,7 @@ def test_a_served_version_that_no_longer_loads_alerts(steady: AlertBench) -> Non
 
 
 def test_a_refused_later_version_alerts(steady: AlertBench) -> None:
+    """Undoing the rollout ends the alert."""
     steady.judge.refused[steady.register()] = Verdict("a byte is wrong")
     assert steady.tick().keys() == {"rollout"}
     steady.plane.ask("undo_rollout", {"name": "fraud", "reason": "abandoned"})
@@ -150,6 +153,8 @@ def test_a_validation_timeout_is_retried_with_backoff(steady: AlertBench) -> Non
     [("it did not finish within 120 s", True), ("it crashed its process (signal 11)", False)],
 )
 def test_only_a_timeout_of_the_child_is_temporary(monkeypatch: Any, why: str, again: bool) -> None:
+    """A crash says something about the package, so it is final."""
+
     def ask_child(*arguments: Any, timeout: float) -> bytes:
         raise DamagedData(why)
 
@@ -159,6 +164,7 @@ def test_only_a_timeout_of_the_child_is_temporary(monkeypatch: Any, why: str, ag
 
 
 def test_a_load_timeout_is_retried_under_one_alert(steady: AlertBench, monkeypatch: Any) -> None:
+    """The version is served once it loads."""
     with monkeypatch.context() as slow:
         slow.setattr(steady.world, "push", lambda state: None)
         steady.register()
@@ -181,6 +187,7 @@ def run(bench: AlertBench, name: str, phase: str, by: str, **detail: Any) -> Non
 def test_a_failed_automatic_training_alerts_until_one_succeeds(
     bench: AlertBench, starter: str
 ) -> None:
+    """Manual and cancelled runs raise no alert, and a run on a sample does not end it."""
     bench.put_family()
     bench.put("Schedule", "nightly", family=FAMILY, cron="0 0 * * *")
     bench.put("Rule", "again", given="watch", then="retrain")
@@ -205,6 +212,7 @@ def test_a_failed_automatic_training_alerts_until_one_succeeds(
 
 
 def test_a_training_that_a_rule_cannot_start_alerts(bench: AlertBench) -> None:
+    """There is no run to look at, so the alert has the reason."""
     bench.put_family()
     bench.put("Rule", "again", given=FAMILY, when="alert", then="retrain")
     failed = Condition("Acted", False, "Refused", f"{FAMILY}:1: no code", at=bench.clock.moment)
@@ -213,6 +221,7 @@ def test_a_training_that_a_rule_cannot_start_alerts(bench: AlertBench) -> None:
 
 
 def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench) -> None:
+    """The pause between attempts grows."""
     starts, outcome = list[int](), "the platform stopped before the job ended"
     jobs = SimpleNamespace(
         start=lambda view: starts.append(minute) is None, failure=lambda view: outcome
@@ -229,6 +238,8 @@ def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench)
 
 
 def test_a_failing_chore_alerts_across_restarts(bench: AlertBench) -> None:
+    """Only a successful run ends the alert."""
+
     def fail() -> None:
         raise Unavailable("the dashboard does not answer")
 
@@ -258,6 +269,7 @@ def test_a_control_loop_that_keeps_failing_alerts(steady: AlertBench, monkeypatc
 
 
 def test_a_monitor_whose_job_dies_is_retried_and_alerts(bench: AlertBench) -> None:
+    """Its missing result must not look like an absence of drift."""
     bench.put("Monitor", "watch", family=FAMILY)
     monitors = Monitors(bench.catalog, bench.clock, lambda names: True)
     bench.clock.moment += DAY
@@ -273,6 +285,7 @@ def drift(*columns: tuple[str, str, float], skipped: tuple[str, ...] = ()) -> Dr
 
 
 def test_drift_names_columns_and_segments_but_no_entity() -> None:
+    """The values of an entity key can be personal data."""
     result = drift(
         ("amount", "", 2), ("amount", "city=Oslo", 1), ("age", "city=Rome", 1), ("n", "", 0)
     )
@@ -353,4 +366,5 @@ def test_not_checked_is_never_shown_as_all_clear(steady: AlertBench, monkeypatch
 
 
 def test_commands_say_that_a_stopped_platform_checks_nothing(tondo: Any) -> None:
+    """An empty list would suggest that all is well."""
     assert "is not running" in tondo("alerts", "list").out

@@ -123,6 +123,7 @@ def test_each_receiver_hears_each_change_once_despite_outages_and_restarts(on_ca
 
 
 def test_a_receiver_that_hangs_delays_no_other(on_call):
+    """The alert counts as delivered only once both have it."""
     release = threading.Event()
     with answering(lambda *request: (release.wait(30) and 200, b"")) as slow:
         on_call.list_receivers(slow, "URL/hook")
@@ -136,6 +137,7 @@ def test_a_receiver_that_hangs_delays_no_other(on_call):
 
 
 def test_a_new_receiver_gets_the_open_alerts(on_call):
+    """It does not get those that have ended, and the others get nothing twice."""
     on_call.list_receivers("URL/first")
     on_call.step(DRIFT, Alert("Monitor/past", "drift", "it drifted"))
     on_call.step(DRIFT)
@@ -146,6 +148,7 @@ def test_a_new_receiver_gets_the_open_alerts(on_call):
 
 
 def test_nothing_is_lost_while_the_file_is_missing(on_call):
+    """Editors and configuration tools replace files, so one can be gone for a moment."""
     on_call.list_receivers("URL/hook")
     on_call.step(DRIFT)
     on_call.file.unlink()
@@ -168,6 +171,7 @@ def test_nothing_is_lost_while_the_file_is_missing(on_call):
     ],
 )
 def test_a_bad_line_is_reported_and_the_others_still_work(on_call, line, error):
+    """The report has the number of the line, but none of its secrets."""
     on_call.list_receivers("\ufeff# saved by Notepad\r", line, "URL/hook\t# on call")
     on_call.step(DRIFT)
     assert len(on_call.heard("/hook")) == 1
@@ -179,6 +183,7 @@ def test_a_bad_line_is_reported_and_the_others_still_work(on_call, line, error):
 
 
 def test_an_alert_that_ends_before_it_is_queued_is_opened_first(on_call):
+    """PagerDuty would ignore a resolution alone."""
     on_call.list_receivers("pagerduty+URL?routing_key=pager")
     on_call.book.note([DRIFT], on_call.clock.now(), deliver=True)
     on_call.step()
@@ -199,6 +204,7 @@ def test_a_notice_reaches_people_as_news(on_call):
 
 
 def test_alertmanager_is_reminded_of_open_alerts_every_minute(on_call):
+    """It forgets them when it restarts. Silenced and ended ones are not repeated."""
     on_call.list_receivers("alertmanager+URL")
     posts = on_call.received["/api/v2/alerts"]
     on_call.step()
@@ -216,12 +222,14 @@ def test_alertmanager_is_reminded_of_open_alerts_every_minute(on_call):
 
 
 def test_slack_gets_escaped_text(on_call):
+    """Otherwise a type would vanish, and a name could notify the whole channel."""
     on_call.list_receivers("slack+URL/slack")
     on_call.step(Alert("Source/a", "drift", "list<int> & <!channel>"))
     assert on_call.received["/slack"][0]["text"].endswith("list&lt;int&gt; &amp; &lt;!channel&gt;")
 
 
 def test_the_user_and_password_of_an_address_are_sent(on_call):
+    """They are percent-decoded, and sent as basic authentication."""
     on_call.list_receivers(on_call.url.replace("//", "//ann:p%40ss@") + "/hook")
     on_call.step(DRIFT)
     credentials = base64.b64encode(b"ann:p@ss").decode()
@@ -229,6 +237,7 @@ def test_the_user_and_password_of_an_address_are_sent(on_call):
 
 
 def test_the_proxy_is_used_except_for_loopback(on_call, monkeypatch):
+    """A proxy gets the whole URL as the path of the request."""
     monkeypatch.setenv("http_proxy", on_call.url)
     for name in ("no_proxy", "NO_PROXY"):
         monkeypatch.delenv(name, raising=False)
@@ -258,6 +267,7 @@ def self_signed(folder, address):
 def test_a_password_goes_only_to_a_verified_server(
     on_call, tmp_path, monkeypatch, scheme, certificate
 ):
+    """Both the authority and the host name are checked."""
     address = "127.0.0.2" if certificate == "for another host" else "127.0.0.1"
     tls, file = self_signed(tmp_path, address)
     if certificate != "untrusted":
@@ -273,6 +283,7 @@ def test_a_password_goes_only_to_a_verified_server(
 
 
 def test_a_password_is_never_sent_in_the_clear(on_call):
+    """A server without STARTTLS gets neither the password nor the mail."""
     mails, commands = [], []
     with mail_server(mails, commands) as port:
         on_call.list_receivers(f"mail+smtp://ann:secret@127.0.0.1:{port}?{PEOPLE}")

@@ -51,6 +51,7 @@ def assert_runs(arguments: list[str]) -> None:
     "hint", ["tondo rollout resume", "tondo rollout undo a", "tondo why KIND", "tondo slo a b"]
 )
 def test_incomplete_commands_are_noticed(hint: str) -> None:
+    """The check that the other tests rely on can fail."""
     with pytest.raises((AssertionError, typer.TyperException)):
         assert_runs(commands_in(hint)[0])
 
@@ -65,6 +66,7 @@ def texts_in(node: ast.AST) -> list[str]:
 
 
 def test_every_command_in_the_source_of_alerts_parses() -> None:
+    """This also covers the hints that no test provokes."""
     texts = [text for path in WITH_HINTS for text in texts_in(ast.parse(path.read_text()))]
     commands = [each for text in texts for each in commands_in(text) if each != ["x"]]
     assert len(commands) > 20
@@ -111,6 +113,7 @@ def test_hints_of_generated_rollouts_run_as_printed(tmp_path: Path) -> None:
 
 
 def test_a_refused_order_names_the_deployment(tmp_path: Path) -> None:
+    """So does the alert of the rollback."""
     bench = AlertBench(tmp_path)
     bench.register()
     bench.deploy()

@@ -27,6 +27,7 @@ def test_a_service_can_be_stopped_while_the_platform_is_down(tondo):
 
 
 def test_a_damaged_record_is_reported_and_does_not_stop_the_platform(tondo):
+    """Predictions matter more than the optional services."""
     platform = open_platform()
     set_started(platform.home, GATEWAY, True)
     platform.home.services.write_text("{")
@@ -52,4 +53,5 @@ def test_a_service_that_stays_down_raises_an_alert(tondo):
 
 
 def test_the_gateway_is_looked_for_under_its_real_name():
+    """The record cannot import the name without importing Ray."""
     assert GATEWAY.application == APP
