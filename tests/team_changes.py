@@ -24,7 +24,8 @@ new,c7,9.5,1,2020-01-01T00:00:00Z,false
 class Change:
     """A request in the form of each interface. A ``Path`` in the arguments is a file to send.
 
-    ``outcome`` is that for an owner who aims at their own project.
+    ``outcome`` is that for an owner who aims at their own project, and ``outcome_elsewhere`` for
+    one who aims at another.
     """
 
     operation: Operation
@@ -32,6 +33,7 @@ class Change:
     python: Callable[[Remote], Any]
     command: str
     outcome: str = DONE
+    outcome_elsewhere: str = REFUSED
 
 
 def changes_of(target: Target, world: Path) -> list[Change]:
@@ -225,6 +227,8 @@ def _access(target: Target) -> list[Change]:
             {"key": key},
             lambda remote: remote.revoke_key(key),
             f"keys revoke {key}",
+            # Without a slash, the name is looked up among the caller's own keys.
+            outcome_elsewhere=REFUSED if "/" in key else FAILED,
         ),
         Change(
             gateway.create_llm_key,

@@ -141,7 +141,7 @@ class Team:
 
 def leaks(text: str, typed: str) -> list[str]:
     """The names of other teams in an answer, unless the caller typed them."""
-    names = {name.rstrip(".") for name in OTHER_NAMES.findall(text)}
+    names = {name.rstrip(".").removeprefix(f"{TEAM}/") for name in OTHER_NAMES.findall(text)}
     return [f"it reveals {name}" for name in sorted(names) if name not in typed]
 
 
@@ -264,6 +264,7 @@ def test_operations(
     role, target = AIMS[aim]
     for change in (*changes_of(target, world), *(platform_changes() if target == OWN else ())):
         outcome = expected(role, target, change.operation.role, change.outcome)
+        outcome = outcome if target == OWN else change.outcome_elsewhere
         typed = f"{change.command} {change.arguments}"
         team.attempt(typed, role, outcome, partial(interface, team, change))
     assert not team.problems, "\n".join(team.problems)
