@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from typing import Any, NamedTuple
 
 from tondo.app.control.alert_book import AlertBook
@@ -91,13 +91,25 @@ def measured(platform: Platform, project: str = "") -> list[ModelLevels]:
     return levels
 
 
+def unhealthy(platform: Platform, deployments: Iterable[Resource]) -> dict[str, Health]:
+    """Those of some deployments that do not serve their clients well, by name."""
+    with platform.catalog() as catalog:
+        projects = projects_in(catalog.resources("Project"))
+    signs = _Observed(platform).signs
+    health = {}
+    for each in deployments:
+        model, promised = each.spec.get("model") or each.spec["family"], projects[each.project].slo
+        health[each.name] = signs.health(model, each.address, promised.availability)
+    return {name: each for name, each in health.items() if each.state != "ok"}
+
+
 class _Observed:
     """What the ledger has, and what became of the time since its last entry."""
 
     def __init__(self, platform: Platform) -> None:
         self._now = now = platform.clock.now()
         ledger, is_running = LevelLedger(platform.home.levels), platform.cluster() is not None
-        self._counts = {length: ledger.lately(length, now) for length in (WINDOW, RECENT)}
+        self._counts = cache(partial(ledger.lately, now=now))
         self._coverage = coverage = ledger.coverage(now, has_rates=not is_running)
         self._unobserved, self._ongoing = 0, Downtime(now, now)
         self.downtime = list(coverage.downtime)
@@ -121,7 +133,7 @@ class _Observed:
 
     def period(self, model: str, length: int, created_at: int) -> Period:
         """The last ``length`` of a model. Downtime before it was deployed does not count."""
-        counts, start = self._counts[length].get(model, _NONE), max(self._now - length, created_at)
+        counts, start = self._counts(length).get(model, _NONE), max(self._now - length, created_at)
         estimated = self._coverage.estimates.get(length, {}).get(model, 0)
         if more := round(self._coverage.rates.get(model, 0) * self._ongoing.length(start)):
             counts = replace(counts, failed=counts.failed + more)

@@ -25,12 +25,12 @@ from tondo.app.control.history import history_of
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.progress import progress_of
 from tondo.app.control.service_levels import RECENT, percent
-from tondo.app.control.serving_health import Health, with_unhealthy
+from tondo.app.control.serving_health import with_unhealthy
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments.page import report_page
 from tondo.app.lifecycle.audit import latest
-from tondo.app.lifecycle.service_levels import ModelLevels, measured
+from tondo.app.lifecycle.service_levels import ModelLevels, measured, unhealthy
 from tondo.app.models.gallery import find_version, on_record
 from tondo.app.operations import features as feature_operations
 from tondo.app.operations import models as model_routes
@@ -63,11 +63,11 @@ def home(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
     """What needs attention, what is promised, and what changed."""
     is_seen = cache(partial(who.may, Role.VIEWER))  # asked of thousands of deployments
     levels = [each for each in measured(platform) if is_seen(each.deployment.project)]
-    unhealthy = (each.data() for each in levels if each.health.state != "ok")
+    troubled = (each.data() for each in levels if each.health.state != "ok")
     return page(
         "home",
         who,
-        needed=with_unhealthy(needed(platform, who), unhealthy),
+        needed=with_unhealthy(needed(platform, who), troubled),
         share=percent,
         levels=[each.data() for each in nsmallest(_WORST, levels, key=_strain)],
         total=len(levels),
@@ -89,11 +89,11 @@ def deployments(platform: Installed, who: Caller, find: str = "", after: str = "
     stored, following = page_of(
         platform, who, "Deployment", limit=_PAGE, after=after, named=find.strip()
     )
-    health = _health(platform)
+    health = unhealthy(platform, [each.resource for each in stored])
     rows = [
         {
             "name": each.resource.name,
-            "health": health.get(each.resource.address),
+            "health": health.get(each.resource.name),
             "project": each.resource.project,
             "phase": each.status.phase,
             "version": (pushed := progress_of(each.status).pushed) and pushed.version,
@@ -118,7 +118,7 @@ def deployment(platform: Installed, who: Caller, deployment: str) -> HTMLRespons
         who,
         charts=course_of(platform, name, spec, versions, events),
         **rollout,
-        health=_health(platform).get(stored.resource.address),
+        health=unhealthy(platform, [stored.resource]).get(name),
         family=spec.family,
         project=stored.resource.project,
         orders=_ORDERS,
@@ -305,12 +305,6 @@ def _changes(platform: Platform, who: Identity, limit: int) -> list[Data]:
         return sees_all or who.may(Role.VIEWER, row["project"] or home(row["subject"]))
 
     return latest(platform, limit, is_seen)
-
-
-def _health(platform: Platform) -> dict[str, Health]:
-    """The deployments that do not serve their clients well, by address."""
-    levels = measured(platform)
-    return {each.deployment.address: each.health for each in levels if each.health.state != "ok"}
 
 
 def _strain(level: ModelLevels) -> tuple[bool, float, int]:
