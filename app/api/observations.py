@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated
 
 from fastapi import Query, Request
@@ -10,7 +11,7 @@ from tondo.app.access.roles import Role
 from tondo.app.api.own_metrics import own_lines
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
-from tondo.app.erasure.proof import proofs
+from tondo.app.erasure.proof import proofs, redacted
 from tondo.app.errors import NotFound
 from tondo.app.monitoring.acting import results
 from tondo.app.monitoring.latest_answers import latest_answers
@@ -91,4 +92,8 @@ def erasures(platform: Installed, who: Caller) -> list[Data]:
     found = visible(
         proofs(platform.home.erasures), who, lambda row: home(f"Entity/{row['entity']}")
     )
-    return found[::-1]
+    with platform.catalog() as catalog:
+        projects = {each.project for each in catalog.resources("Project", "Source", "ModelFamily")}
+    may_see = partial(who.may, Role.VIEWER)
+    sees_all = all(map(may_see, projects - {""}))
+    return [proof if sees_all else redacted(proof, may_see) for proof in reversed(found)]
