@@ -14,6 +14,35 @@ from tests.shop import PROJECT
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 BODY = {"entities": {"customer_id": "c1"}, "request": {"amount": 3.0, "items": 1}}
+JOB = """
+import subprocess
+import ray
+import tondo
+
+def attempt():
+    try:
+        return tondo.open().delete("Project", "shop")
+    except Exception as error:
+        return type(error).__name__
+
+print("driver:", attempt())
+print("task:", ray.get(ray.remote(num_cpus=0)(attempt).remote()))
+print("child:", subprocess.run(["tondo", "backup", "copy"], capture_output=True).stderr)
+"""
+FAILING_STEP = """
+from dataclasses import replace
+import tondo
+
+def train(context, dataset):
+    from ray.train.v2.api.data_parallel_trainer import DataParallelTrainer
+
+    def work():
+        raise ValueError(repr(tondo.open()))  # here
+
+    DataParallelTrainer(work).fit()
+
+MODEL = replace(MODEL, train=train)
+"""
 
 
 def test_two_teams_begin_with_the_same_template(platform: Installation, tmp_path: Path) -> None:
@@ -51,7 +80,7 @@ def test_rays_own_client_works_with_a_key(platform: Installation, tmp_path: Path
     done = client("owner").run(*submit, "greeting", "--", "python", "greeting.py", "--token=x1y2")
     assert "good morning" in done.stdout, done.stderr
     refused = client("viewer").run(*submit, "other", "--", "python", "greeting.py")
-    assert "needs the owner role in" in refused.stderr
+    assert "needs the developer role in" in refused.stderr
     with platform.client(keys["viewer"]) as viewer, platform.client(keys["owner"]) as owner:
         seen = {job["submission_id"] for job in viewer.get("/api/jobs/").json()}
         assert "greeting" in seen
@@ -74,3 +103,29 @@ def test_rays_own_client_works_with_a_key(platform: Installation, tmp_path: Path
     assert "x1y2" not in str(audit)
     noted = {(row["subject"], row["action"], row["actor"]) for row in audit}
     assert noted >= {("Job/greeting", "submit", "key:a-owner"), ("Job/long", "stop", "key:a-owner")}
+
+
+def test_a_job_acts_as_its_submitter(platform: Installation, tmp_path: Path) -> None:
+    """In its driver, tasks and subprocesses, and in trainings, within a quota of one."""
+    team = remote_team(platform, tmp_path, "cleo")
+    headers = json.dumps({"Authorization": f"Bearer {team.environment['TONDO_API_KEY']}"})
+    address = {"RAY_API_SERVER_ADDRESS": platform.http, "RAY_JOB_HEADERS": headers}
+    client = Installation({**team.environment, **address}, team.folder)
+    apply(platform, "Quota", "one-training", {"given": "cleo", "trainings": 1})
+    team.tondo("apply", ".", "--yes")
+    (team.folder / "job.py").write_text(JOB)
+    submit = ("ray", "job", "submit", "--working-dir", ".", "--", "sh", "-c")
+    done = client.run(*submit, "python job.py && tondo deploy")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "driver: NotFound" in done.stdout
+    assert "task: NotFound" in done.stdout
+    assert "tondo backup needs the operator role, and this job acts as key:cleo" in done.stdout
+    assert [(run["by"], run["version"]) for run in team.api.runs()] == [("key:cleo", 1)]
+
+    model = team.folder / "models" / "returns" / "model.py"
+    model.write_text(model.read_text() + FAILING_STEP)
+    line = model.read_text().partition("# here")[0].count("\n") + 1
+    error = f"models/returns/model.py:{line}: ValueError: tondo.open() as key:cleo"
+    assert f"Error: {error}" in client.run(*submit, "tondo train cleo.returns --job").stdout
+    assert team.api.runs()[0]["message"] == error
+    platform.api.delete("Quota", "one-training")
