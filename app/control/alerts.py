@@ -6,7 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal, get_args
 
-from tondo.app.control.policies import deployed_models, projects_in
+from tondo.app.control.chains import chains_in
+from tondo.app.control.policies import projects_in, served_models
 from tondo.app.control.resources import Stored
 from tondo.app.control.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.app.control.version_facts import AlertKind
@@ -83,7 +84,7 @@ def drift_alerts(monitors: Iterable[Stored]) -> Iterator[Finding]:
 def budget_alerts(
     stored: Sequence[Stored], hour: Mapping[str, Counts], month: Mapping[str, Counts]
 ) -> Iterator[Alert]:
-    """The alerts on service levels, given deployments and projects.
+    """The alerts on service levels, given chains, deployments and projects.
 
     ``hour`` has the requests of the last hour by model, ``month`` those of the ``WINDOW``.
     """
@@ -93,7 +94,7 @@ def budget_alerts(
         return  # checking thousands of deployments takes time
     resources = [each.resource for each in stored]
     projects = projects_in(resources)
-    for model, (resource, _) in deployed_models(resources).items():
+    for model, resource in {**served_models(resources), **chains_in(resources)}.items():
         if model not in failing:
             continue
         counts, promised = hour.get(model, Counts()), projects[resource.project].slo.availability

@@ -106,7 +106,7 @@ class Alerting:
 
     def _budgets(self, now: int) -> Iterable[Finding]:
         hour, month = self._levels.lately(RECENT, now), self._levels.lately(WINDOW, now)
-        return budget_alerts(self._catalog.list("Deployment", "Project"), hour, month)
+        return budget_alerts(self._catalog.list("Chain", "Deployment", "Project"), hour, month)
 
     def _latest(self, name: str) -> Iterable[Finding]:
         """The last findings of a background check, without those of resources deleted since."""
