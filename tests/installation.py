@@ -81,7 +81,7 @@ class Installation:
 
         Prefer it to a command for setup, checks and polling: it starts no process.
         """
-        from tondo.app.surface.remote import connect
+        from tondo.app.surface.opening import connect
 
         url = self.environment.get("TONDO_URL") or self.http
         with chdir(self.folder):

@@ -152,7 +152,7 @@ class ProjectSpec(Spec):
 
     owner: str = ""
     tier: Annotated[int, Field(ge=1, le=4)] = 3
-    slo: Slo = Field(Slo(), validate_default=True)
+    slo: Slo = Field(default=Slo(), validate_default=True)
     retention: Duration = days(365)
     keep_predictions: Annotated[Duration, Field(ge=DAY)] | None = None
     members: Mapping[Member, Literal["viewer", "developer", "owner"]] = Field(default_factory=dict)

@@ -26,7 +26,7 @@ def _address() -> str:
     """An address that opens a session within a minute, for who runs this command."""
     from tondo.app.errors import Unavailable
     from tondo.app.platform.settings import elsewhere
-    from tondo.app.surface.remote import connect
+    from tondo.app.surface.opening import connect
 
     place = elsewhere()
     if place is None:

@@ -5,7 +5,6 @@ Methods are named after the commands and return the data of ``-o json``.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -14,9 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.names import STORED
 from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.submitters import current_submitter
 from tondo.app.projects import applying
-from tondo.app.projects.here import project_here
 from tondo.app.surface.installation import Installation
 from tondo.app.surface.progress import Advance, no_progress, progress
 from tondo.app.surface.results import Result
@@ -27,20 +24,6 @@ if TYPE_CHECKING:
     from tondo.app.operations.declaring import Operation
     from tondo.features.definitions import FeatureView
     from tondo.features.offline.training_set import TrainingSet
-
-
-def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = None) -> Store:
-    """Opens the installation at ``home``, else at ``TONDO_HOME`` (default: ``.tondo``).
-
-    ``config`` is a settings file that overrides the defaults. While the platform is up, the
-    settings that it was started with apply. In a job, the result acts as whoever submitted it.
-    """
-    if (submitter := current_submitter()) is not None:
-        from tondo.app.surface.in_job import open_in_job
-
-        return open_in_job(submitter, None if home is None else Path(home), config)
-    installation = open_platform(config, None if home is None else Path(home))
-    return Store(replace(installation, project=project_here()))
 
 
 class Store(Installation):

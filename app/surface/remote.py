@@ -18,10 +18,9 @@ from tondo.app.access.private_urls import is_private
 from tondo.app.control.definitions import views_in
 from tondo.app.control.names import lent_views
 from tondo.app.control.resources import read_document
-from tondo.app.errors import BadInput, NotFound, Unavailable, Usage
+from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.models.request import job_of
 from tondo.app.operations.declaring import Operation, Page
-from tondo.app.platform.submitters import current_submitter
 from tondo.app.projects.here import project_here
 from tondo.app.projects.loading import model_files
 from tondo.app.projects.sending import packed
@@ -41,25 +40,6 @@ _WAIT_S = 30
 _POLL_S = 1.0
 _BEGINS_S = 600.0
 """How long the job of a training may take to start."""
-
-
-def connect(url: str, key: str = "") -> Remote:
-    """Opens the installation at an address such as ``https://tondo.example.com``.
-
-    Without an API ``key``, you are who ``tondo login`` has signed in. In a job, you are whoever
-    submitted it, and another platform needs a key.
-    """
-    submitter = None if key else current_submitter()
-    if submitter is None:
-        return Remote(url, key)
-    if not submitter.is_at(url):  # the sign-ins on this machine are not the submitter's
-        what = f"a job needs an API key for {url}"
-        raise Usage(
-            what, "Pass one. For the job's own platform, use tondo.open() without TONDO_URL."
-        )
-    from tondo.app.surface.in_job import JobStore
-
-    return JobStore(submitter)
 
 
 @dataclass(frozen=True, slots=True)

@@ -81,7 +81,7 @@ def here() -> Store | Remote:
         is_direct = is_operator(submitter)
         return OperatorStore(submitter, platform()) if is_direct else JobStore(submitter)
     if (place := elsewhere()) is not None:
-        from tondo.app.surface.remote import connect
+        from tondo.app.surface.opening import connect
 
         return connect(*place)
     from tondo.app.surface.python_api import Store

@@ -13,7 +13,7 @@ from tondo.app.control.service_levels import RECENT, WINDOW, Counts, is_spent, s
 from tondo.app.lifecycle.data_alerts import stale_alerts
 from tondo.app.platform.compose import open_platform
 from tondo.app.platform.home import Home
-from tondo.app.surface.python_api import open as tondo_at
+from tondo.app.surface.opening import open as tondo_at
 from tondo.features.clock import SystemClock
 from tondo.features.durations import DAY, HOUR, MINUTE
 

@@ -109,7 +109,7 @@ def proof(platform: Installed, who: Caller, erasure: str) -> HTMLResponse:
     for each in observations.erasures(platform, who):
         if each["erasure"] == erasure:
             return page("proof", who, proof=each)
-    raise NotFound(f"there is no erasure {erasure!r} that you may see", "Choose one from the list.")
+    raise NotFound(f"erasure {erasure!r} not found", "Choose one from the list.")
 
 
 @routes.add("GET", "/lineage", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)

@@ -1,0 +1,54 @@
+"""``tondo.open()`` and ``tondo.connect()``: choose how to reach an installation, and as whom."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from tondo.app.errors import Usage
+from tondo.app.platform.compose import open_platform
+from tondo.app.platform.submitters import current_submitter
+from tondo.app.projects.here import project_here
+from tondo.app.surface.python_api import Store
+
+if TYPE_CHECKING:
+    from tondo.app.surface.remote import Remote
+
+__all__ = ["Store", "connect", "open"]
+
+
+def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = None) -> Store:
+    """Opens the installation at ``home``, else at ``TONDO_HOME`` (default: ``.tondo``).
+
+    ``config`` is a settings file that overrides the defaults. While the platform is up, the
+    settings that it was started with apply. In a job, the result acts as whoever submitted it.
+    """
+    if (submitter := current_submitter()) is not None:
+        from tondo.app.surface.in_job import open_in_job
+
+        return open_in_job(submitter, None if home is None else Path(home), config)
+    installation = open_platform(config, None if home is None else Path(home))
+    return Store(replace(installation, project=project_here()))
+
+
+def connect(url: str, key: str = "") -> Remote:
+    """Opens the installation at an address such as ``https://tondo.example.com``.
+
+    Without an API ``key``, you are who ``tondo login`` has signed in. In a job, you are whoever
+    submitted it, and another platform needs a key.
+    """
+    from tondo.app.surface.remote import Remote
+
+    submitter = None if key else current_submitter()
+    if submitter is None:
+        return Remote(url, key)
+    if not submitter.is_at(url):  # the sign-ins on this machine are not the submitter's
+        what = f"a job needs an API key for {url}"
+        raise Usage(
+            what, "Pass one. For the job's own platform, use tondo.open() without TONDO_URL."
+        )
+    from tondo.app.surface.in_job import JobStore
+
+    return JobStore(submitter)
