@@ -81,7 +81,8 @@ def test_a_version_arrives_as_it_left(source: Platform, tmp_path: Path, tondo: T
         1,
         1,
     )
-    assert not open_platform().home.root.exists()
+    home = open_platform().home
+    assert [path for path in home.root.rglob("*") if path.is_file()] == [home.changes]
     done = tondo("models", "import", FAMILY, file, "--trust", key, "-o", "json")
     assert (done.code, done.data["version"]) == (0, f"{FAMILY}:1")
     with source.gallery() as theirs, open_platform().gallery() as ours:
