@@ -182,7 +182,7 @@ def test_direct_access_is_refused_by_default(world: World) -> None:
         for file in surface.rglob("*.py")
         if any(name in file.read_text() for name in ("open_platform", "platform_at"))
     }
-    assert opening == {"in_job.py", "opening.py", "session.py", "training_job.py"}
+    assert opening == {"in_job.py", "opening.py", "python_api.py", "session.py", "training_job.py"}
 
 
 @pytest.mark.parametrize("role", ["owner", "operator"])
