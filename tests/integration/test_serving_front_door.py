@@ -139,6 +139,7 @@ def door(tmp_path: Path) -> Iterator[Door]:
 
 
 def test_the_counts_equal_those_of_the_client(door: Door) -> None:
+    """For every route and outcome; a retried request counts once, and a redirect not at all."""
     random, answered, failed = Random(0), Counter[str](), Counter[str]()
     routes = [
         "/v1/models/{}/predict",
@@ -158,6 +159,7 @@ def test_the_counts_equal_those_of_the_client(door: Door) -> None:
 
 
 def test_other_routes_and_unknown_names_are_not_counted(door: Door) -> None:
+    """Only predictions of deployed models have a service level."""
     for act in ("nobody", "404", "500"):
         door.send("/v1/models/junk/predict", act)
         door.send("/api/v1/models/fraud/predict", act)
@@ -168,6 +170,7 @@ def test_other_routes_and_unknown_names_are_not_counted(door: Door) -> None:
 
 
 def test_not_found_is_a_failure_once_the_model_has_answered(door: Door) -> None:
+    """Before that it is still loading, and an unknown version is the client's mistake."""
     door.send(PREDICT, "404")
     door.send(PREDICT, "200")
     door.has_counted({"fraud": (1, 0, 0)})
@@ -177,6 +180,7 @@ def test_not_found_is_a_failure_once_the_model_has_answered(door: Door) -> None:
 
 
 def test_a_client_that_gives_up_has_failed_if_it_waited_as_long_as_promised(door: Door) -> None:
+    """Impatient clients and unfinished uploads do not spend the error budget."""
     for size in (10, 100_000):  # these clients never finish their requests
         with socket.create_connection(("127.0.0.1", door.port), timeout=0.2) as client:
             head = f"POST {PREDICT} HTTP/1.1\r\nact: 200\r\ncontent-length: {2 * size}\r\n\r\n"
@@ -189,6 +193,7 @@ def test_a_client_that_gives_up_has_failed_if_it_waited_as_long_as_promised(door
 
 
 def test_reloads_lose_nothing_and_are_no_downtime(door: Door) -> None:
+    """Old and new processes log to the same pipe."""
     done = threading.Event()
 
     def send() -> list[int]:
@@ -208,6 +213,7 @@ def test_reloads_lose_nothing_and_are_no_downtime(door: Door) -> None:
 
 
 def test_a_kill_loses_no_counts_and_its_downtime_is_measured(door: Door) -> None:
+    """The counts are kept outside HAProxy, and the probe notices its death at once."""
     for _ in range(20):
         door.send(PREDICT, "200")
     door.send("/-/healthz", "")  # by now, HAProxy has logged the last one

@@ -40,10 +40,12 @@ def promised_after(tondo: Any, shop: Path, spec: str) -> float:
 def test_the_promise_after_a_series_of_applies(
     tondo: Any, shop: Path, specs: list[str], promised: float
 ) -> None:
+    """After each one, the same files show no difference."""
     assert [promised_after(tondo, shop, spec) for spec in specs][-1] == promised
 
 
 def test_an_old_project_is_unchanged_when_it_is_sent_over_http() -> None:
+    """The client does not know the stored promise, so it leaves the default to the server."""
     old = make(
         "Project", "shop", {"tier": 1, "slo": {"availability": 0.999}}, origin="resources[0]"
     )

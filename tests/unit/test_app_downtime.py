@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections import Counter
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -42,6 +44,7 @@ def door(name: str, first: int, last: int, answered: int = 0, failed: int = 0) -
 
 @pytest.mark.parametrize("seed", range(50))
 def test_downtime_equals_a_count_of_single_moments(seed: int) -> None:
+    """For random front doors that start, fail and leave at different times."""
     random = Random(seed)
     reports = []
     for number in range(random.randint(1, 3)):
@@ -106,6 +109,7 @@ def served(applied: Path, monkeypatch: pytest.MonkeyPatch) -> Shop:
 
 
 def test_downtime_counts_the_same_during_and_after_it(served: Shop) -> None:
+    """94 seconds at 10 requests per second are 940 estimated failures."""
     served.serve("first", 10 * MINUTE, answered=6_000)
     assert served.slo()["hour"]["availability"] == 1
     served.is_running = False
@@ -122,6 +126,7 @@ def test_downtime_counts_the_same_during_and_after_it(served: Shop) -> None:
 
 
 def test_a_long_outage_is_spread_over_its_time(served: Shop) -> None:
+    """The last hour gets only an hour's failures."""
     served.serve("first", MINUTE, answered=60)
     served.clock.advance(3 * DAY)
     served.serve("second", MINUTE, answered=60)
@@ -131,6 +136,7 @@ def test_a_long_outage_is_spread_over_its_time(served: Shop) -> None:
 
 
 def test_a_door_that_stays_down_keeps_the_rate_from_before(served: Shop) -> None:
+    """The absence of requests during the outage does not lower the estimate."""
     served.serve("first", MINUTE, answered=600)
     report = door("first", served.start, served.clock.now(), 600)
     for _ in range(10):
@@ -142,6 +148,7 @@ def test_a_door_that_stays_down_keeps_the_rate_from_before(served: Shop) -> None
 
 
 def test_rare_requests_do_not_hide_downtime(served: Shop) -> None:
+    """Without a rate, the availability falls by the share of time."""
     served.serve("first", MINUTE, answered=1)
     served.serve("second", 5 * MINUTE, answered=0)
     served.clock.advance(6 * MINUTE)
@@ -151,6 +158,7 @@ def test_rare_requests_do_not_hide_downtime(served: Shop) -> None:
 
 
 def test_downtime_before_a_deployment_is_not_its_own(served: Shop) -> None:
+    """A chain that is created after an outage has its own row, with no downtime."""
     served.serve("first", MINUTE, answered=60)
     served.clock.advance(MINUTE)
     served.serve("second", MINUTE, answered=60)
@@ -177,6 +185,7 @@ def test_time_that_nobody_has_observed_is_unknown(served: Shop) -> None:
 
 
 def test_the_table_shows_downtime_apart(applied: Path, tondo: Any) -> None:
+    """While the platform is down, with a note that the failures are estimates."""
     platform = open_platform()
     now = platform.clock.now()
     LevelLedger(platform.home.levels).observe([door("a", now - MINUTE, now, 10**9)], now)
@@ -188,6 +197,7 @@ def test_the_table_shows_downtime_apart(applied: Path, tondo: Any) -> None:
 
 
 def test_only_a_perfect_share_is_shown_as_100_percent() -> None:
+    """Rounding never hides a failure."""
     assert [percent(share) for share in (1, 1 - 1e-9, 0.9999)] == ["100.000%", "99.999%", "99.990%"]
 
 
@@ -222,3 +232,16 @@ def test_a_steady_deployment_is_green_only_if_it_is_healthy(served: Shop, troubl
     top = plain(look, look)
     assert ("All is well" in top) == (not trouble)
     assert top.endswith(trouble)
+
+
+def test_a_ledger_of_an_earlier_release_keeps_its_counts(served: Shop) -> None:
+    """The time before the first front door's report is not downtime."""
+    path, at = served.platform.home.levels, served.start - DAY
+    path.unlink(missing_ok=True)
+    with closing(sqlite3.connect(path)) as db, db:
+        columns = "at INTEGER, model TEXT, answered INTEGER, failed INTEGER, late INTEGER"
+        db.execute(f"CREATE TABLE spans ({columns}, PRIMARY KEY (model, at)) WITHOUT ROWID")
+        db.execute("INSERT INTO spans VALUES (?, ?, 900, 1, 9)", (at, MODEL))
+    served.serve("first", MINUTE, answered=99)
+    month = served.slo()["month"]
+    assert [month[key] for key in ("requests", "failed", "late", "downSeconds")] == [1_000, 1, 9, 0]
