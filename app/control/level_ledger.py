@@ -25,6 +25,8 @@ _Row = tuple[int, str, int, int, int]
 """Time, model, and answered, failed and late requests."""
 SPAN = 5 * MINUTE
 """The time of one row. After a day, the rows of an hour are merged."""
+_FORMAT = 2
+"""Format 1 has no number and no tables for downtime; opening the file adds them."""
 _KEPT = 90 * DAY
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS spans (
@@ -105,6 +107,8 @@ class LevelLedger:
     def _writing(self, read: Read, now: int) -> Iterator[sqlite3.Connection]:
         with self._lock, transaction(self._path, _SCHEMA) as db:
             db.execute("BEGIN IMMEDIATE")  # `tondo down` writes too
+            if not self._first_write:
+                db.execute(f"PRAGMA user_version = {_FORMAT}")
             yield db
             self._seen |= dict.fromkeys(read, now)
             self._first_write = self._first_write or now
