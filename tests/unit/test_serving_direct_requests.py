@@ -55,6 +55,7 @@ def test_a_timeout_is_excluded_if_the_client_allowed_less_than_promised(
     replica: Any, monkeypatch: pytest.MonkeyPatch, timeout: bytes, is_excluded: bool
 ) -> None:
     """The front door cannot tell from the status 504 whose fault it was."""
+
     def predict(*arguments: object, **options: object) -> None:
         raise DeadlinePassed("too late")
 
