@@ -126,8 +126,9 @@ class Observer:
 
 def _enlarge(pipe: int) -> int:
     """Enlarges a pipe if the system allows it, and returns its capacity in bytes."""
+    capacity = 64 * 1024
     if sys.platform == "linux":
         with suppress(OSError):
             fcntl.fcntl(pipe, fcntl.F_SETPIPE_SZ, _PIPE_BYTES)
-        return fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)
-    return 64 * 1024
+        capacity = fcntl.fcntl(pipe, fcntl.F_GETPIPE_SZ)
+    return capacity
