@@ -42,6 +42,11 @@ ACCEPTED_CHANGES = {
         "tondo llm audit": ("answer[1].records was 5, and is 6",),
         # A package can be rebuilt byte for byte only by the version of Tondo that built it.
         "tondo models rebuild": ("status 1: Error: shop.returned:2 has the digest",),
+        # New versions had no actor. They now have the one who started their run.
+        "tondo audit": tuple(f"answer[{n}].actor was '', and is 'root'" for n in (21, 24, 27)),
+    },
+    3: {
+        "tondo audit": tuple(f"answer[{n}].actor was '', and is 'root'" for n in (41, 44, 47)),
     },
 }
 """Differences that lose neither a key nor stored data, by format and start of the step."""
