@@ -46,7 +46,11 @@ ACCEPTED_CHANGES = {
         "tondo audit": tuple(f"answer[{n}].actor was '', and is 'root'" for n in (21, 24, 27)),
     },
     3: {
-        "tondo audit": tuple(f"answer[{n}].actor was '', and is 'root'" for n in (41, 44, 47)),
+        "tondo audit": (
+            *(f"answer[{n}].actor was '', and is 'root'" for n in (41, 44, 47, 50)),
+            # With a relative path, a later erasure could not find the backup.
+            "answer[90].what was '../backup', and is 'PROJECT/../backup'",
+        ),
     },
 }
 """Differences that lose neither a key nor stored data, by format and start of the step."""
