@@ -12,6 +12,7 @@ from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
 from tondo.app.store.prediction_table import tables_of
 from tondo.app.store.served_log import ANSWERED, spine_of, spread
+from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.online.consistency import AT
@@ -90,9 +91,13 @@ def inputs_seen(
 
     None if the counts do not tell.
     """
-    missing = ""
+    (start, end), missing = window, ""
+    ends_now = platform.clock.now() - end < MINUTE
     try:
         keep_inputs(platform)
     except Exception as error:  # what was counted before is still worth a comparison
         missing = f"the latest requests may be missing: {error}"
-    return InputLedger(platform.home.inputs).seen(digest, *window, platform.clock.now()), missing
+    now = platform.clock.now()
+    if ends_now:  # the counts were stored at this moment, which may be in the ledger's next span
+        end = max(end, now + 1)
+    return InputLedger(platform.home.inputs).seen(digest, start, end, now), missing

@@ -1,0 +1,31 @@
+"""A check that ends now has the requests that the replicas have just counted."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tondo.app.control.input_ledger import InputLedger
+from tondo.app.monitoring import served_rows
+from tondo.app.platform.compose import open_platform
+from tondo.features.durations import DAY, HOUR, SECOND
+from tondo.features.testing import ManualClock
+
+
+@pytest.mark.parametrize(("ended_ago", "rows"), [(0, 10), (HOUR, 3)])
+def test_counts_that_arrive_in_the_next_span(tondo, monkeypatch, ended_ago, rows):
+    """Asking the replicas takes seconds. A window in the past is not extended."""
+    clock = ManualClock(100 * DAY + 12 * HOUR - SECOND)
+    platform = replace(open_platform(), clock=clock)
+    ledger = InputLedger(platform.home.inputs)
+    ledger.add([{"digest": (("amount",), np.array([[3, 0]]))}], clock.now() - 2 * HOUR)
+
+    def keep_inputs(_):
+        ledger.add([{"digest": (("amount",), np.array([[7, 0]]))}], clock.advance(3 * SECOND))
+
+    monkeypatch.setattr(served_rows, "keep_inputs", keep_inputs)
+    end = clock.now() - ended_ago
+    seen, _ = served_rows.inputs_seen(platform, "digest", (end - 4 * HOUR, end))
+    assert seen.rows == rows
