@@ -22,11 +22,14 @@ class Subject:
 
     ``values`` are the parts of the key in their declared types (times in UTC µs). ``columns`` are
     the names under which a table holds them, one tuple for each role that the entity has there.
+    A list or map holds the key if one of its elements is the key. In the columns ``text_only``,
+    numbers are never the key.
     """
 
     entity: Entity
     values: tuple[Any, ...]
     columns: tuple[tuple[str, ...], ...]
+    text_only: frozenset[str] = frozenset()
 
     @classmethod
     def of(cls, entity: Entity, values: Sequence[Any]) -> Subject:
@@ -36,6 +39,19 @@ class Subject:
     def within(self, columns: Iterable[tuple[str, ...]]) -> Subject:
         """The subject in these columns only."""
         return replace(self, columns=tuple(dict.fromkeys(columns)))
+
+    def also_in(self, features: Mapping[str, bool]) -> Subject:
+        """The subject in these columns too; each maps to whether its numbers can be the key."""
+        if len(self.values) > 1:
+            return self
+        texts = frozenset(name for name, is_number in features.items() if not is_number)
+        return replace(self.within([*self.columns, *zip(features)]), text_only=texts)
+
+    @property
+    def is_exact_as_float(self) -> bool:
+        """Whether no other whole number is rounded to the same float as a part of the key."""
+        floats = map(_as_float, self.values)
+        return all(number is None or abs(number) < 2**53 for number in floats)
 
     @property
     def key(self) -> bytes:
@@ -52,12 +68,14 @@ class Subject:
     def ways(self, schema: pa.Schema) -> dict[tuple[str, ...], tuple[Any, ...]]:
         """Those of its columns that a table has, with the key in the types of these columns."""
         present = (names for names in self.columns if set(names) <= set(schema.names))
+        numbers = {f.name for f in schema if f.name in self.text_only and _is_number(f.type)}
+        present = (names for names in present if numbers.isdisjoint(names))
         ways = {names: self.values_as([schema.field(n).type for n in names]) for names in present}
         return {names: values for names, values in ways.items() if values is not None}
 
     def rows_of(self, rows: pa.Table) -> Any:
         """Which rows of a table belong to this entity, as an array of booleans without nulls."""
-        masks = [_equal(rows, *way) for way in self.ways(rows.schema).items()]
+        masks = [self._equal(rows, *way) for way in self.ways(rows.schema).items()]
         return reduce(pc.or_, masks) if masks else pa.repeat(False, rows.num_rows)
 
     def is_in(self, row: Mapping[str, Any]) -> bool:
@@ -67,11 +85,33 @@ class Subject:
             for names in self.columns
         )
 
+    def _equal(self, rows: pa.Table, names: Sequence[str], values: Sequence[Any]) -> Any:
+        parts = []
+        for name, value in zip(names, values, strict=True):
+            column = rows.column(name)
+            if is_compound(column.type):
+                same = (_same(cell, value, name in self.text_only) for cell in column.to_pylist())
+                parts.append(pa.array(same, pa.bool_()))
+            else:
+                parts.append(pc.equal(column, pa.scalar(value, column.type)))
+        return pc.fill_null(reduce(pc.and_, parts), False)
 
-def _equal(rows: pa.Table, names: Sequence[str], values: Sequence[Any]) -> Any:
-    key = zip(map(rows.column, names), values, strict=True)
-    parts = [pc.equal(column, pa.scalar(value, column.type)) for column, value in key]
-    return pc.fill_null(reduce(pc.and_, parts), False)
+
+def is_compound(kind: pa.DataType) -> bool:
+    """Whether a column of this type cannot be compared with a key directly."""
+    return bool(pa.types.is_nested(kind) or pa.types.is_dictionary(kind))
+
+
+def _is_number(kind: pa.DataType) -> bool:
+    return bool(pa.types.is_integer(kind) or pa.types.is_floating(kind))
+
+
+def _as_float(value: Any) -> float | None:
+    """The float that a key is stored as, such as 7.0 for "7" but not for "007"."""
+    with suppress(ValueError, OverflowError):
+        if str(value) == str(float(value)) or str(value) == str(int(value)):
+            return float(value)
+    return None
 
 
 def _converted(value: Any, dtype: DType, kind: pa.DataType) -> Any:
@@ -79,6 +119,10 @@ def _converted(value: Any, dtype: DType, kind: pa.DataType) -> Any:
         return value
     if dtype not in ("int", "str"):
         return None
+    if is_compound(kind):
+        return value
+    if pa.types.is_float64(kind):
+        return _as_float(value)
     if pa.types.is_string(kind) or pa.types.is_large_string(kind):
         return str(value)
     with suppress(ValueError, OverflowError):
@@ -87,6 +131,12 @@ def _converted(value: Any, dtype: DType, kind: pa.DataType) -> Any:
     return None
 
 
-def _same(cell: Any, value: Any) -> bool:
+def _same(cell: Any, value: Any, is_text_only: bool = False) -> bool:
     """Whether the values are equal, also as text: a key of another type is still the entity's."""
+    if isinstance(cell, list | tuple):  # Arrow returns a map as a list of pairs
+        return any(_same(element, value, is_text_only) for element in cell)
+    if is_text_only and not isinstance(cell, str):
+        return False
+    if isinstance(cell, float):
+        return cell == _as_float(value)
     return cell is not None and (cell == value or str(cell) == str(value))

@@ -6,11 +6,13 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from tondo.app.api.starting import serve_all
-from tondo.app.backup.rewriting import erase_in_backups
+from tondo.app.backup.rewriting import erase_in_backups, has_leftovers
 from tondo.app.erasure import job
+from tondo.app.erasure.audit import failures_recorded, record_attempt
 from tondo.app.erasure.proof import write_proof
-from tondo.app.erasure.scope import scope_of
+from tondo.app.erasure.scope import Scope, scope_of
 from tondo.app.lifecycle import up as lifecycle
+from tondo.app.platform.changes import FAILED
 from tondo.app.platform.compose import Platform
 from tondo.features.library import Library
 from tondo.features.subject import Subject
@@ -27,8 +29,14 @@ def erase(
     exclude: Collection[str] = (),
 ) -> dict[str, Any]:
     """Erases an entity; see ``erasure.job.erase``. If the platform runs, predictions continue."""
-    scope = scope_of(platform, library, subject, include, exclude)
-    scope.check(across_projects)
+    with failures_recorded(platform, subject.entity.name):
+        scope = scope_of(platform, library, subject, include, exclude)
+        scope.check(across_projects)
+        return _erase(scope, report)
+
+
+def _erase(scope: Scope, report: lifecycle.Report) -> dict[str, Any]:
+    platform = scope.platform
     proofs: list[dict[str, Any]] = []
 
     def work(forget: Callable[[], None] | None = None) -> None:
@@ -47,5 +55,9 @@ def erase(
         return proofs[0]
     nothing = proofs[0].pop("nothingToDo") and not any(row["rows"] for row in backups)
     proof = {**proofs[0], "backups": backups}
+    if left := [f"backup {row['backup']} is not clean" for row in backups if has_leftovers(row)]:
+        nothing = False
+        proof |= {"state": "incomplete", "complete": False, "left": [*proof["left"], *left]}
+        record_attempt(platform, scope.subject.entity.name, FAILED, "a backup is not clean")
     write_proof(platform.home.erasures, proof)
     return {**proof, "nothingToDo": nothing}

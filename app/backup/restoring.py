@@ -15,6 +15,7 @@ import orjson
 
 from tondo.app.backup.copying import HOME, Record, backup_at, read_digests, read_record, stamp
 from tondo.app.errors import Conflict, DamagedData, Unavailable
+from tondo.app.platform.change_record import PLATFORM, recorded_changes
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import TondoError
@@ -64,6 +65,12 @@ def restore(platform: Platform, place: Path, report: Report) -> Restored:
 
 
 _HINT = "Check the disk. If the home is a mounted disk, set TONDO_HOME to a folder on it."
+
+
+def backup_places(platform: Platform) -> list[str]:
+    """The folders and URLs of backups that the audit log names, oldest first."""
+    changes = (c for c in recorded_changes(platform) if (c.kind, c.name) == (PLATFORM, "backup"))
+    return list(dict.fromkeys(change.what for change in changes if change.what))
 
 
 def copy_checked(folder: Path, part: Path, report: Report) -> None:
@@ -200,6 +207,6 @@ def _end(platform: Platform, stream: str) -> int:
 
 def _erasures(now: Platform, then: Platform) -> Iterator[Data]:
     former = {path.name for path in then.home.erasures.glob("*")}
-    for path in sorted(now.home.erasures.glob("*")):
+    for path in sorted(now.home.erasures.glob("*.json")):
         if path.name not in former:
             yield _row("erasure", path.stem, "must be done again: tondo features erase")

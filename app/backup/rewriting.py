@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import shlex
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tondo.app.backup.copying import HOME, Copier, backups_in, read_record, write_record
+from tondo.app.backup.copying import HOME, RECORD, Copier, backups_in, read_record, write_record
 from tondo.app.backup.making import LEFT, alone, copy_home
-from tondo.app.backup.restoring import copy_checked
+from tondo.app.backup.restoring import backup_places, copy_checked
 from tondo.app.backup.stored import (
     backups_on,
     fetched,
@@ -20,7 +21,6 @@ from tondo.app.backup.stored import (
     replace_stored,
 )
 from tondo.app.errors import TondoError
-from tondo.app.platform.change_record import PLATFORM, recorded_changes
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.features.storage import open_storage
 
@@ -36,23 +36,36 @@ def erase_in_backups(platform: Platform, erase: Erase, report: Report) -> list[D
 
     A backup is replaced only when its new copy is complete.
     """
-    changes = recorded_changes(platform)
-    made = {c.what: None for c in changes if (c.kind, c.name) == (PLATFORM, "backup") and c.what}
+    made = backup_places(platform)
     return [
         row
         for place in made
         for row in (
             _on_storage(platform, place.rstrip("/"), erase, report)
             if is_stored(place)
-            else _in_folder(place, erase, report)
+            else _in_folder(place, made, erase, report)
         )
     ]
 
 
-def _in_folder(place: str, erase: Erase, report: Report) -> Iterator[Data]:
-    folder = on_disk(place)
+def has_leftovers(row: Data) -> bool:
+    """Whether a backup is within reach, and may still have data of the entity."""
+    return bool(row["left"]) and row["left"] != _AWAY
+
+
+def _in_folder(place: str, made: Collection[str], erase: Erase, report: Report) -> Iterator[Data]:
+    folder = on_disk(place).absolute()
     if not folder.is_dir():
         yield {"backup": place, "rows": None, "left": _AWAY}
+        return
+    if (folder / RECORD).is_file():  # a restore names a single backup
+        folder = folder.parent
+    if str(folder) != place and str(folder) in made:
+        return
+    if not on_disk(place).is_absolute():
+        # Earlier releases recorded it like this. From here, it may be another installation's.
+        hint = f"if it is this installation's, run: tondo backup {shlex.quote(str(folder))}"
+        yield {"backup": place, "rows": None, "left": f"recorded by a relative path; {hint}"}
         return
     with alone(folder):
         for backup in backups_in(folder):

@@ -68,7 +68,7 @@ class Inventory:
         self.monitors = defaultdict[str, list[Owned[Resource]]](list)
         self.models = defaultdict[str, list[Owned[Resource]]](list)
         """Model families and chains, by the name under which their predictions are logged."""
-        self._request_views = defaultdict[str, list[Owned[RequestView]]](list)
+        self.requests = defaultdict[str, list[Owned[RequestView]]](list)
         self._families = defaultdict[str, set[str]](set)
         self._runs: dict[str, Resource] = {}
         resources = [(resource, False) for resource in former]
@@ -179,7 +179,7 @@ class Inventory:
             Entity: self.entities,
             Source: self.sources,
             FeatureView: self.views,
-            RequestView: self._request_views,
+            RequestView: self.requests,
             FeatureService: self.services,
         }
         versions: list[Owned[Any]] = by_kind[type(definition)][definition.name]
@@ -221,7 +221,7 @@ class Inventory:
             name, is_pinned, _ = address.partition("@")
             views = self.view_versions(address) if is_pinned else self.views.get(name, [])[-1:]
             yield from ((each.item, each.item.entity.keys) for each in views)
-            for request in self._request_views.get(name, ()):
+            for request in self.requests.get(name, ()):
                 yield from self._read_by(request.item, seen | {address})
 
     def _services_of(self, model: Resource) -> set[str]:

@@ -5,19 +5,21 @@ from __future__ import annotations
 import secrets
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
 from tondo.app.erasure import places
+from tondo.app.erasure.audit import failures_recorded
+from tondo.app.erasure.former_homes import former_homes
 from tondo.app.erasure.notices import notify_projects
 from tondo.app.erasure.places import Place
 from tondo.app.erasure.proof import key_hash, proof_of, write_proof
 from tondo.app.erasure.scope import Scope, scope_of
 from tondo.app.erasure.search import SHORTEST, Needles, search
 from tondo.app.erasure.spared import spared_paths
-from tondo.app.erasure.survey import Survey, rows_outside, surveyed
+from tondo.app.erasure.survey import Survey, longer_keys, rows_outside, surveyed
 from tondo.app.errors import BadInput
 from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.changes import FAILED
@@ -73,11 +75,12 @@ def erase(
     Raises Conflict, before anything changes, if that affects several projects and
     ``across_projects`` is False. See ``scope_of`` for ``include`` and ``exclude``, and ``clean``.
     """
-    scope = scope_of(platform, library, subject, include, exclude)
-    scope.check(across_projects)
-    begin(scope)
-    proof = clean(scope, advance)
-    finish(scope, proof)
+    with failures_recorded(platform, subject.entity.name):
+        scope = scope_of(platform, library, subject, include, exclude)
+        scope.check(across_projects)
+        begin(scope)
+        proof = clean(scope, advance)
+        finish(scope, proof)
     return proof
 
 
@@ -121,13 +124,14 @@ def clean(scope: Scope, advance: Advance, forget: Callable[[], None] | None = No
 
 def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -> Data:
     """Cleans all places, looks again, and returns the findings for the proof."""
-    first, _ = _cleaned(scope, advance)
+    first, before = _cleaned(scope, advance)
     if forget is not None:
         forget()
         first += [place for place in _cleaned(scope, advance)[0] if place.rows]
     again, survey = _cleaned(scope, advance)
     undecided = survey.undecided
     searched, left = _searched(scope, advance)
+    copies, erased_copies = former_homes(scope.platform.home, scope.subject)
     left = [
         *(
             f"{address} has {rows.num_rows:,} rows of it, which are only read: delete them there, "
@@ -137,6 +141,8 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         *(f"{p.kind} {p.name}: still had data after it was cleaned" for p in again if p.rows),
         *map(_undecided_text, sorted(undecided)),
         *survey.unread,
+        *places.joined_values(before),
+        *copies,
         *left,
     ]
     return {
@@ -150,7 +156,8 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         "undecided": sorted(undecided),
         "related": sorted(entity.name for entity in scope.lineage.linked),
         "outside": list(_OUTSIDE),
-        "remains": places.remains(scope),
+        "remains": [*places.remains(scope), *erased_copies],
+        "materializeAgain": places.views_to_materialize(first),
     }
 
 
@@ -186,7 +193,7 @@ def _cleaned(scope: Scope, advance: Advance) -> tuple[list[Place], Survey]:
 def _undecided_text(place: str) -> str:
     name = shlex.quote(place)
     return (
-        f"{place} has the key, but it may be another entity's: erase again with "
+        f"{place} has the key, but its rows may be another entity's: erase again with "
         f"--include {name} or --exclude {name}"
     )
 
@@ -197,13 +204,19 @@ def _searched(scope: Scope, advance: Advance) -> tuple[Data, list[str]]:
     if not needles:
         why = f"the key has no text of {SHORTEST} bytes or more, so matches could be coincidences"
         return {"done": False, "why": why}, []
-    done = search(
-        scope.platform.home.root, needles, partial(advance, "search"), spared_paths(scope)
-    )
+    root, spared = scope.platform.home.root, spared_paths(scope)
+    done = search(root, needles, partial(advance, "search"), spared)
+    if (done.found or done.unsure) and (longer := longer_keys(scope)):
+        done = search(root, replace(needles, longer=longer), partial(advance, "search"), spared)
     left = [f"{name}: still contains the key" for name in done.found]
+    left += [
+        f"{name}: has the key inside a longer text, and the search cannot tell whether that is "
+        "another key; check the file, and remove it or the text"
+        for name in done.unsure
+    ]
     left += [f"{name}, so it was not searched" for name in done.unreadable]
-    about = {"done": True, "files": done.files, "bytes": done.bytes, "found": len(done.found)}
-    return about, left
+    found = len(done.found) + len(done.unsure)
+    return {"done": True, "files": done.files, "bytes": done.bytes, "found": found}, left
 
 
 def _proofs(scope: Scope) -> tuple[Data | None, Data]:

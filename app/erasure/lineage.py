@@ -35,10 +35,18 @@ class Verdict:
 class Lineage:
     """The verdicts for one entity.
 
-    ``choices`` decide undecided places by name: True if their keys are the entity's.
+    ``choices`` decide undecided places by name: True if their keys are the entity's. Without
+    ``is_exact_as_float``, a column of floats cannot tell the key from its neighbours.
     """
 
-    def __init__(self, inventory: Inventory, entity: Entity, choices: Mapping[str, bool]) -> None:
+    def __init__(
+        self,
+        inventory: Inventory,
+        entity: Entity,
+        choices: Mapping[str, bool],
+        is_exact_as_float: bool = True,
+    ) -> None:
+        self._is_exact_as_float = is_exact_as_float
         self.inventory, self._entity, self._choices = inventory, entity, choices
         self.project = inventory.entities[entity.name][-1].project
         """The project of the entity."""
@@ -105,6 +113,9 @@ class Lineage:
         names = (self._names.get(project, {}) for project in projects or self._names)
         candidates = dict.fromkeys(chain(*map(self._columns_of, uses), *names))
         answers = {each: self._is_ours(each, uses, projects, types or {}) for each in candidates}
+        for columns in (each for each in candidates if answers[each]):
+            if any(self._may_be_shared((types or {}).get(name, "")) for name in columns):
+                answers[columns] = None
         choice = self._choices.get(place)
         answers = {each: choice if answer is None else answer for each, answer in answers.items()}
         return Verdict(
@@ -117,6 +128,10 @@ class Lineage:
     def decide_compiled(self, place: str, uses: Sequence[Use], projects: frozenset[str]) -> Verdict:
         """The same for rows that one compiled plan made; it does not matter how old that is."""
         return self.decide(place, [replace(use, is_current=True) for use in uses], projects)
+
+    def _may_be_shared(self, dtype: DType) -> bool:
+        """Whether a row with the key in a column of this type may be about others too."""
+        return "<" in dtype or (dtype == "float" and not self._is_exact_as_float)
 
     def _link(self, readers: Sequence[Sequence[Use]]) -> None:
         """Finds entities that share a column with this one, and those that are the same entity.

@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.backup.standby import Standby, is_kept
+from tondo.app.erasure import feature_values
 from tondo.app.erasure.lineage import Verdict
 from tondo.app.erasure.scope import Scope, online_views
 from tondo.app.erasure.survey import SubjectEvents, Survey
@@ -45,6 +46,7 @@ from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 KeysOf = Callable[[str], frozenset[bytes]]
 _LOGGED = ("family", "version", "service", "entities", "request")
+_WITH_OTHERS = "cells of others removed, which had the key as a value"
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +87,10 @@ def tables(survey: Survey) -> Iterator[Place]:
     for name in lake.tables():
         if name.startswith(LOG_PREFIX):
             if _is_searched(scope, name):
-                yield _table(lake, name, _LOGGED, _logged(survey, name), scope.log(name))
+                values = scope.subject.within(()).also_in(scope.log_key_values(name))
+                features = [way[0] for way in values.ways(lake.describe(name).schema)]
+                matches = _logged(survey, name, values)
+                yield _table(lake, name, [*_LOGGED, *features], matches, scope.log(name))
             continue
         schema, verdict = lake.describe(name).schema, scope.lineage.table(name)
         subject = scope.subject.within(verdict.erased)
@@ -201,6 +206,24 @@ def remains(scope: Scope) -> list[str]:
     return list(dict.fromkeys(left))
 
 
+def views_to_materialize(done: Sequence[Place]) -> list[str]:
+    """The views in which other entities have lost their cells."""
+    return sorted({p.name.partition("@")[0] for p in done if p.rows and p.how == _WITH_OTHERS})
+
+
+def joined_values(survey: Survey) -> Iterator[str]:
+    """Messages about online views that got the key through a join, in cells that are not known."""
+    scope = survey.scope
+    for view_id in online_views(survey.platform):
+        for view in (each.item for each in scope.inventory.view_versions(view_id)[-1:]):
+            joined = feature_values.in_cells(scope.lineage, view) & view.source.joined.keys()
+            if joined and _has_changed(view.source, survey):
+                yield (
+                    f"online view {view.name} may have the key as a value of {min(joined)}: "
+                    "materialize it twice, which replaces both kept versions, then erase again"
+                )
+
+
 def training_sets(survey: Survey) -> Iterator[Place]:
     """Training sets: marks those that lost rows, or whose source events were erased, as erased."""
     folder = survey.platform.home.training_sets
@@ -211,8 +234,10 @@ def training_sets(survey: Survey) -> Iterator[Place]:
         _note_undecided(survey, path, verdict)
         others = (part.view for part in plan.views if not scope.lineage.keys_in(part.view))
         is_stale = any(_has_changed(view.source, survey) for view in others)
-        if verdict.erased or is_stale:
-            done = erase_from_training_set(path, scope.subject.within(verdict.erased), is_stale)
+        values = feature_values.in_plan(scope.lineage, plan)
+        subject = scope.subject.within(verdict.erased).also_in(values)
+        if subject.columns or is_stale:
+            done = erase_from_training_set(path, subject, is_stale)
             yield _place("training set", path.name, "rewritten, marked as erased", done, verdict)
 
 
@@ -221,8 +246,9 @@ def runs(survey: Survey) -> Iterator[Place]:
     done = defaultdict[frozenset[str], list[Erased]](list)
     for folder, verdict in survey.scope.runs():
         _note_undecided(survey, folder, verdict)
-        subject = survey.scope.subject.within(verdict.erased)
-        for path in sorted(folder.rglob("*.parquet")) if verdict.erased else ():
+        values = survey.scope.model_key_values(survey.scope.inventory.run_of(folder.name)[0])
+        subject = survey.scope.subject.within(verdict.erased).also_in(values)
+        for path in sorted(folder.rglob("*.parquet")) if subject.columns else ():
             done[verdict.projects].append(erase_from_parquet(path, subject))
     for projects, files in done.items():
         total = Erased(*(sum(getattr(one, n) for one in files) for n in Erased.__slots__))
@@ -260,8 +286,9 @@ def _is_searched(scope: Scope, log: str) -> bool:
 def _cells(survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]) -> Iterator[Place]:
     for view in views:
         verdict, keys = survey.scope.view(view), survey.keys(view)
-        if verdict.erased and keys:
-            how = "cells removed from every version"
+        holders = survey.holders(view)
+        if holders or (verdict.erased and keys):
+            how = _WITH_OTHERS if holders else "cells removed from every version"
             yield Place(kind, view, how, 1, store.erase(view, keys), projects=_owners(verdict))
         elif verdict.undecided:
             cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
@@ -310,8 +337,8 @@ def _stored(subject: Subject, events: list[SubjectEvents]) -> Matcher:
     return matches
 
 
-def _logged(survey: Survey, table: str) -> Matcher:
-    """Matches predictions about the entity, in any role, by the model version of each row."""
+def _logged(survey: Survey, table: str, in_features: Subject) -> Matcher:
+    """Matches predictions about the entity in any role, and those with its key in a feature."""
     scope = survey.scope
     hint = orjson.dumps(scope.subject.values[0]).decode().strip('"')
 
@@ -328,7 +355,8 @@ def _logged(survey: Survey, table: str) -> Matcher:
         texts = [rows.column("entities"), rows.column("request")]
         near = pc.or_(*(pc.fill_null(pc.match_substring(text, hint), False) for text in texts))
         answers = map(is_about, rows.filter(near).to_pylist())
-        return pa.array([is_near and next(answers) for is_near in near.to_pylist()], pa.bool_())
+        about = pa.array([is_near and next(answers) for is_near in near.to_pylist()], pa.bool_())
+        return pc.or_(about, in_features.rows_of(rows))
 
     return matches
 

@@ -56,5 +56,5 @@ def redacted(proof: Data, may_see: Callable[[str], bool]) -> Data:
         "projects": list(filter(may_see, proof.get("projects", ()))),
         "places": places,
         "left": left if proof["left"] else [],
-        **{name: [] for name in ("undecided", "related", "remains")},
+        **{name: [] for name in ("undecided", "related", "remains", "materializeAgain")},
     }

@@ -11,9 +11,14 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from tondo.app.erasure import feature_values
+from tondo.app.erasure.audit import record_attempt
+from tondo.app.erasure.feature_values import KeyValues
 from tondo.app.erasure.inventory import Inventory, read_inventory
 from tondo.app.erasure.lineage import Lineage, Verdict
 from tondo.app.errors import BadInput, Conflict, DamagedData
+from tondo.app.platform.change_record import mark_recorded
+from tondo.app.platform.changes import REFUSED
 from tondo.app.platform.compose import Platform
 from tondo.app.store.prediction_table import family_table
 from tondo.app.store.served_log import plans_behind
@@ -64,10 +69,13 @@ class Scope:
         return len({*self.projects, *here}) > 1
 
     def check(self, across_projects: bool, hint: str = "Pass across_projects=True.") -> None:
-        """Raises Conflict if the erasure crosses projects and that was not asked for."""
+        """Records a refusal and raises Conflict if the erasure crosses projects unasked."""
         if self.crosses_projects and not across_projects:
             what = f"erasing this {self.subject.entity.name} changes the data of {self.named()}"
-            raise Conflict(f"{what}. Nothing was erased", hint)
+            error = Conflict(f"{what}. Nothing was erased", hint)
+            record_attempt(self.platform, self.subject.entity.name, REFUSED, what)
+            mark_recorded(error)
+            raise error
 
     def named(self) -> str:
         """The affected projects as text, such as ``projects ann, bob``."""
@@ -84,7 +92,22 @@ class Scope:
             "acrossProjects": self.crosses_projects,
             "tables": [name for name, v in tables.items() if lineage.has_column(name, v.erased)],
             "undecided": [n for n, v in tables.items() if lineage.has_column(n, v.undecided)],
+            "materializeAgain": self.views_with_key_values(),
         }
+
+    def views_with_key_values(self) -> list[str]:
+        """The current views in which the cells of other entities can have the key as a value."""
+        views = (each.item for each in chain(*self.inventory.views.values()) if each.is_current)
+        return sorted({view.name for view in views if feature_values.in_cells(self.lineage, view)})
+
+    def model_key_values(self, *families: str) -> KeyValues:
+        """The feature columns of these models that can have the key as a value."""
+        columns = (feature_values.in_model(self.lineage, family) for family in families)
+        return {name: is_number for each in columns for name, is_number in each.items()}
+
+    def log_key_values(self, table: str) -> KeyValues:
+        """The same for a table of predictions."""
+        return self.model_key_values(*self._models_of(table))
 
     def is_spared(self, verdict: Verdict) -> bool:
         """Whether a place is known to be another project's or another entity's."""
@@ -108,7 +131,7 @@ class Scope:
 
     def log(self, table: str) -> Verdict:
         """The verdict for a table of predictions as a whole; ``prediction`` has that for a row."""
-        models = self._models_by_log.get(table) or self._models_by_log.get(family_table(table), [])
+        models = self._models_of(table)
         uses = [use for model in models for use in self.inventory.model_uses(model)]
         projects = frozenset[str]().union(*map(self.inventory.model_projects, models))
         return self.lineage.decide(table, uses, projects)
@@ -133,7 +156,10 @@ class Scope:
         """The folder, plan and verdict of each training set."""
         for record in sorted(self.platform.home.training_sets.glob(f"[!.]*/{RECORD}")):
             folder = record.parent
-            plan: ServicePlan = from_data(load_training_set(folder).plan)
+            try:
+                plan: ServicePlan = from_data(load_training_set(folder).plan)
+            except DamagedData as error:
+                raise DamagedData(error.what, f"Remove {folder}, then erase again.") from error
             uses, projects = self.inventory.plan_uses(plan), self.inventory.plan_projects(plan)
             yield folder, plan, self.lineage.decide_compiled(folder.name, uses, projects)
 
@@ -193,6 +219,9 @@ class Scope:
             models[table_name(name)].append(name)
         return models
 
+    def _models_of(self, log: str) -> list[str]:
+        return self._models_by_log.get(log) or self._models_by_log.get(family_table(log), [])
+
     def _plans(self, family: str, version: int) -> list[ServicePlan]:
         with suppress(DamagedData), self.platform.gallery() as gallery:
             return plans_behind(self.platform.artifacts(), gallery, (family, version))
@@ -214,7 +243,8 @@ def scope_of(
     inventory = read_inventory(platform)
     applied = [each for each in inventory.entities.get(subject.entity.name, ()) if each.is_current]
     inventory.add_library(library, applied[-1].project if applied else inventory.only_project or "")
-    scope = Scope(platform, subject, Lineage(inventory, subject.entity, {}))
+    is_exact = subject.is_exact_as_float
+    scope = Scope(platform, subject, Lineage(inventory, subject.entity, {}, is_exact))
     if not (include or exclude):
         return scope
     if both := sorted({*include} & {*exclude}):
@@ -224,7 +254,7 @@ def scope_of(
     for name in (name for name in choices if name not in undecided):
         hint = did_you_mean(name, undecided, "undecided places") if undecided else "Leave it out."
         raise BadInput(f"{name!r} is not an undecided place", hint)
-    return Scope(platform, subject, Lineage(inventory, subject.entity, choices))
+    return Scope(platform, subject, Lineage(inventory, subject.entity, choices, is_exact))
 
 
 def _undecided_places(scope: Scope) -> list[str]:

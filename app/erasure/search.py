@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import mmap
+import os
 import sqlite3
 import zipfile
 import zlib
@@ -18,18 +19,24 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.app.erasure.matching import KeyMatcher, Match
+
 SHORTEST = 12
 """The minimum length in bytes; a shorter text is likely to occur by chance."""
 
 
 @dataclass(frozen=True, slots=True)
 class Searched:
-    """How much was searched, the files with a match, and the files that could not be read."""
+    """How much was searched, the files with a match, and the files that could not be read.
+
+    In the ``unsure`` files, the match may be part of another key.
+    """
 
     files: int
     bytes: int
     found: tuple[str, ...]
     unreadable: tuple[str, ...]
+    unsure: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,11 +44,12 @@ class Needles:
     """Texts and raw bytes that are long enough not to occur by chance.
 
     A single part of a composite key may also belong to other keys. For such a key, only the bytes
-    that stores use for the whole key are searched.
+    that stores use for the whole key are searched. ``longer`` are other keys that contain a text.
     """
 
     texts: tuple[str, ...] = ()
     raw: tuple[bytes, ...] = ()
+    longer: frozenset[str] = frozenset()
 
     @classmethod
     def of(cls, values: Sequence[Any], key: bytes) -> Needles:
@@ -65,15 +73,20 @@ def search(
     texts = needles.texts
     files = (p for p in root.rglob("*") if p.is_file() and not p.is_symlink())
     paths = sorted(p for p in files if not any(part in spared for part in (p, *p.parents)))
-    found, unreadable, size = [], [], 0
+    found, unsure, unreadable, size = [], [], [], 0
     forms = list(dict.fromkeys([*needles.raw, *(form for text in texts for form in _forms(text))]))
+    matcher = KeyMatcher(forms, (form for text in needles.longer for form in _forms(text)))
     for number, path in enumerate(paths):
         name, shown = _shown(path.relative_to(root), texts)
         progress(number, len(paths))
         try:
             size += path.stat().st_size
-            if shown != name or _holds(path, forms, texts):
+            match = matcher.match(os.fsencode(name), is_value=True)
+            match = match if match is Match.KEY else max(match, _match(path, matcher, texts))
+            if match is Match.KEY or (match and needles.raw):  # these begin with their length
                 found.append(shown)
+            elif match is Match.UNSURE:
+                unsure.append(shown)
         except FileNotFoundError:
             continue
         except (
@@ -85,7 +98,7 @@ def search(
             zipfile.BadZipFile,
         ) as error:
             unreadable.append(f"{shown}: {type(error).__name__}")
-    return Searched(len(paths), size, tuple(found), tuple(unreadable))
+    return Searched(len(paths), size, tuple(found), tuple(unreadable), tuple(unsure))
 
 
 def _shown(path: Path, texts: Sequence[str]) -> tuple[str, str]:
@@ -103,30 +116,35 @@ def _forms(text: str) -> list[bytes]:
     return [plain, orjson.dumps(text)[1:-1], escaped]
 
 
-def _holds(path: Path, forms: Sequence[bytes], texts: Sequence[str]) -> bool:
+def _match(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
     if not path.stat().st_size:
-        return False
+        return Match.NONE
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-        if any(data.find(form) >= 0 for form in forms):
-            return True
-        magic = data[:4]
+        magic, raw = data[:4], matcher.match(data)
         if magic == b"PAR1":
-            return _holds_rows(path, texts)
+            # Compression cuts longer keys into pieces, which can look like the key.
+            return _match_rows(path, matcher, texts) or raw
         unpack = _UNPACKED.get(magic) or _UNPACKED.get(magic[:2])
-        return unpack is not None and any(
-            part.find(form) >= 0 for part in unpack(path, data) for form in forms
-        )
+        if unpack is None or raw is Match.KEY:
+            return raw
+        return max([raw, *map(matcher.match, unpack(path, data))])
 
 
-def _holds_rows(path: Path, texts: Sequence[str]) -> bool:
+def _match_rows(path: Path, matcher: KeyMatcher, texts: Sequence[str]) -> Match:
+    """Searches the decoded values of a Parquet file, and its column names and metadata."""
     with pq.ParquetFile(path, pre_buffer=False) as file:
-        return any(
-            pc.any(pc.match_substring(leaf, text)).as_py()
+        values = {
+            value
             for batch in file.iter_batches()
             for column in batch.columns
             for leaf in _leaves(column)
             for text in texts
-        )
+            for value in leaf.filter(pc.match_substring(leaf, text)).unique().to_pylist()
+        }
+        metadata = file.metadata.metadata or {}
+        values.update(file.schema.names, metadata, metadata.values())
+    encoded = (value.encode() if isinstance(value, str) else value for value in values)
+    return max((matcher.match(value, is_value=True) for value in encoded), default=Match.NONE)
 
 
 def _leaves(array: Any) -> Iterator[Any]:

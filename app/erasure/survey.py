@@ -6,6 +6,7 @@ that card and a shop. Only the card's rows contain the keys of such pairs.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -13,12 +14,15 @@ from itertools import chain, zip_longest
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
+from tondo.app.erasure.feature_values import in_cells
 from tondo.app.erasure.inventory import Columns
 from tondo.app.erasure.scope import Scope
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform
 from tondo.features.algebra.view import event_ids
+from tondo.features.definitions import FeatureView
 from tondo.features.dtypes import DType, to_arrow
 from tondo.features.keys import key_bytes
 from tondo.features.offline.ingest import dead_letter_name
@@ -28,7 +32,7 @@ from tondo.features.sources import DEAD_LETTERS, Entity, Source
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_finished
 from tondo.features.stream.log import first_kept
-from tondo.features.subject import Subject
+from tondo.features.subject import Subject, is_compound
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 _EVENTS = 10_000
@@ -57,14 +61,14 @@ class SubjectEvents:
 class Survey:
     """What there is of an entity in an installation, for those who erase it.
 
-    ``rows`` are its rows in the sources, and ``changed`` the tables that have some. ``undecided``
-    collects the names of places that have the key, but possibly as that of another entity.
+    ``rows`` are its rows in the sources by table, and ``changed`` the tables that have some.
+    ``undecided`` collects the names of places that have the key, but possibly as another entity's.
     ``unread`` says which logs of deleted streams could not be opened.
     """
 
     scope: Scope
     events: tuple[SubjectEvents, ...]
-    rows: tuple[Mapping[str, Any], ...]
+    rows: Mapping[str, Sequence[Mapping[str, Any]]]
     changed: frozenset[str]
     undecided: set[str]
     unread: tuple[str, ...]
@@ -84,8 +88,21 @@ class Survey:
             for view in versions or chain(*inventory.views.values()):
                 for columns in self.scope.lineage.keys_in(view.item):
                     keys.update(self._keys_of(view.item.entity, columns))
-            self._keys[view_id] = frozenset(keys)
+            self._keys[view_id] = frozenset(keys) | self.holders(view_id)
         return self._keys[view_id]
+
+    def holders(self, view_id: str) -> frozenset[bytes]:
+        """The keys of other entities whose cells in a view can have the key as a value."""
+        versions = self.scope.inventory.view_versions(view_id)
+        keys = (key for each in versions for key in self._holders(each.item))
+        return frozenset(key for key in keys if key is not None)
+
+    def _holders(self, view: FeatureView) -> Iterator[bytes | None]:
+        columns = in_cells(self.scope.lineage, view) - view.source.joined.keys()
+        subject = self.scope.subject.within(zip(columns))
+        for row in self.rows.get(view.source.table, ()) if columns else ():
+            if subject.is_in(row) or not columns.issubset(row):  # the rows have no lists
+                yield _key_in(view.entity, row)
 
     def _keys_of(self, entity: Entity, columns: Sequence[str]) -> Iterator[bytes]:
         """The keys of an entity that have the subject's key in these columns."""
@@ -93,7 +110,7 @@ class Survey:
         values = self.scope.subject.values_as([to_arrow(types[name]) for name in columns])
         if values is not None:
             own = dict(zip(columns, values, strict=True))
-            for row in ({},) if len(columns) == len(entity.keys) else self.rows:
+            for row in ({},) if len(columns) == len(entity.keys) else chain(*self.rows.values()):
                 if (key := _key_in(entity, {**row, **own})) is not None:
                     yield key
 
@@ -106,9 +123,13 @@ def surveyed(scope: Scope) -> Survey:
     undecided, unread = set[str](), list[str]()
     events = tuple(_events(scope, undecided, unread))
     tables = [*_rows_inside(scope, undecided), *rows_outside(scope, undecided)]
-    rows = chain(*(_plain(rows) for _, rows in tables), *(each.rows for each in events))
+    rows = defaultdict[str, list[Mapping[str, Any]]](list)
+    for name, table in tables:
+        rows[name] += _plain(table)
+    for each in events:
+        rows[each.source.table] += each.rows
     changed = frozenset(name for name, _ in tables)
-    return Survey(scope, events, tuple(rows), changed, undecided, tuple(unread))
+    return Survey(scope, events, dict(rows), changed, undecided, tuple(unread))
 
 
 def _rows_inside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Table]]:
@@ -118,9 +139,11 @@ def _rows_inside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Ta
     lake = scope.platform.lake()
 
     def rows_in(table: str, columns: Sequence[Columns]) -> Iterator[pa.Table]:
-        for where in _ways(scope.subject.within(columns), lake.describe(table).schema):
+        subject = scope.subject.within(columns)
+        for where in _ways(subject, lake.describe(table).schema):
             for snapshot in _fullest(lake.history(table).snapshots):
-                if (rows := lake.scan(table, where=where, snapshot=snapshot)).num_rows:
+                rows = lake.scan(table, where=where, snapshot=snapshot)
+                if (rows := rows.filter(subject.rows_of(rows))).num_rows:
                     yield rows
 
     for table in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
@@ -146,20 +169,40 @@ def rows_outside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Ta
                 undecided.add(source.table)
 
 
+def longer_keys(scope: Scope) -> frozenset[str]:
+    """The other keys in the entity's columns that contain this key, such as c77 for c7."""
+    key, *more = scope.subject.values
+    if more or not scope.platform.has_lake:
+        return frozenset()
+    lake, keys = scope.platform.lake(), set[str]()
+    for table in (name for name in lake.tables() if name in scope.lineage.sources):
+        texts = {each.name for each in lake.describe(table).schema if pa.types.is_string(each.type)}
+        for name in texts.intersection(chain(*scope.lineage.table(table).erased)):
+            for snapshot in _fullest(lake.history(table).snapshots):
+                column = lake.scan(table, columns=[name], snapshot=snapshot).column(name)
+                keys.update(column.filter(pc.match_substring(column, key)).unique().to_pylist())
+    return frozenset(keys - {key})
+
+
 def _read(source: Source, subject: Subject) -> Iterator[pa.Table]:
     if not subject.columns:
         return
     schema = pa.schema([(name, to_arrow(dtype)) for name, dtype in source.columns.items()])
     for where in _ways(subject, schema):
         events = open_outside(source)
-        if (rows := events.scan(events.latest(), schema.names, where)).num_rows:
+        rows = events.scan(events.latest(), schema.names, where)
+        if (rows := rows.filter(subject.rows_of(rows))).num_rows:
             yield rows
 
 
 def _ways(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:
-    """The conditions for the subject's rows, for each of its columns that a table has."""
+    """The conditions for the subject's rows, for each of its columns that a table has.
+
+    There is no condition for a list, so the rows must still be filtered.
+    """
     for names, values in subject.ways(schema).items():
-        yield [Condition(n, "==", v) for n, v in zip(names, values, strict=True)]
+        parts = zip(names, values, strict=True)
+        yield [Condition(n, "==", v) for n, v in parts if not is_compound(schema.field(n).type)]
 
 
 def _fullest(snapshots: Sequence[Snapshot]) -> Iterator[int]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from enum import StrEnum
 from typing import Annotated
 
@@ -37,9 +37,7 @@ def backup(
     from tondo.app.platform.change_record import PLATFORM, on_record
 
     existing_home(platform())
-    # Erasures find backups through this record, from whichever folder they are run.
-    is_relative = not is_stored(folder) and not on_disk(folder).is_absolute()
-    place = str(on_disk(folder).absolute()) if is_relative else folder
+    place = _recorded_place(folder)
     attempt = on_record(platform(), PLATFORM, "backup", "back up", place, required=False)
     with attempt, progress("backup", in_logs=True) as advance:
         if is_stored(folder):
@@ -66,6 +64,7 @@ def restore(
 
     The present home is renamed, not deleted.
     """
+    from tondo.app.backup.restoring import backup_places
     from tondo.app.backup.restoring import restore as bring_back
     from tondo.app.backup.stored import fetched, is_stored, on_disk
     from tondo.app.platform.change_record import PLATFORM, put_on_record
@@ -74,8 +73,14 @@ def restore(
         folder = on_disk(place)
         if is_stored(place):
             folder = held.enter_context(fetched(platform(), place, advance))
+        known: list[str] = []
+        with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
+            known = backup_places(platform())
         done = bring_back(platform(), folder, advance)
-        put_on_record(platform(), PLATFORM, "backup", "restore", place)
+        put_on_record(platform(), PLATFORM, "backup", "restore", _recorded_place(place))
+        # The restored audit log does not know later backups, which erasures must still find.
+        for later in sorted({*known} - {*backup_places(platform())}):
+            put_on_record(platform(), PLATFORM, "backup", "remember", later)
     columns = {
         "NOT IN THE BACKUP": lambda row: row["what"],
         "NAME": lambda row: row["name"],
@@ -88,6 +93,14 @@ def restore(
         note(f"the former home is in {done.former}; remove it when you no longer need it")
     for elsewhere in done.record.elsewhere:
         note(f"not in the backup: {elsewhere}")
+
+
+def _recorded_place(place: str) -> str:
+    """A place for the audit log, by which erasures find backups from any working directory."""
+    from tondo.app.backup.stored import is_stored, on_disk
+
+    is_relative = not is_stored(place) and not on_disk(place).is_absolute()
+    return str(on_disk(place).absolute()) if is_relative else place
 
 
 def transfer(

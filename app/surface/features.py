@@ -189,16 +189,22 @@ def erase(
     and all other work waits.
     """
     from tondo.app.api.erasing import erase as erase_everywhere
+    from tondo.app.erasure.audit import failures_recorded, record_attempt
     from tondo.app.erasure.job import subject_of
     from tondo.app.erasure.scope import scope_of
+    from tondo.app.platform.changes import DRY_RUN
 
-    definitions, include, exclude = library(project), include or [], exclude or []
-    with usage():
-        name = platform().called("Entity", entity)
-        subject = subject_of(definitions, name, pairs(key, "--key"))
+    include, exclude = include or [], exclude or []
+    with failures_recorded(platform()):  # without the name, which may be a misplaced key
+        definitions = library(project)
+        with usage():
+            name = platform().called("Entity", entity)
+            subject = subject_of(definitions, name, pairs(key, "--key"))
+    with failures_recorded(platform(), name), usage():
         scope = scope_of(platform(), definitions, subject, include, exclude)
-    if dry_run:
         planned = scope.data()
+    if dry_run:
+        record_attempt(platform(), name, DRY_RUN)
         show_one(planned, output, lambda: _scope_text(planned))
         return
     options = {"--key": key, "--include": include, "--exclude": exclude}
@@ -208,6 +214,8 @@ def erase(
     scope.check(across_projects, f"Run: {shlex.join(command)}")
     if any(scope.projects):
         note(f"This affects {scope.named()}.")
+    if planned["materializeAgain"]:
+        note(_key_values_text(planned["materializeAgain"]))
     if not yes:
         confirm(f"Erase {name} {', '.join(key)} permanently?")
     with progress(f"erase {name}") as advance:
@@ -256,9 +264,18 @@ def _scope_text(scope: dict[str, Any]) -> str:
     lines = [f"{name}: {', '.join(scope[name]) or 'none'}" for name in ("projects", "tables")]
     if scope["undecided"]:
         lines.append(f"undecided (use --include or --exclude): {', '.join(scope['undecided'])}")
+    if scope["materializeAgain"]:
+        lines.append(_key_values_text(scope["materializeAgain"]))
     if scope["acrossProjects"]:
         lines.append("This erasure needs --across-projects.")
     return "\n".join([*lines, "Nothing was erased."])
+
+
+def _key_values_text(views: list[str]) -> str:
+    return (
+        f"In {', '.join(views)}, other entities can have the key as a value. "
+        "They lose these online features until you materialize again."
+    )
 
 
 def _erase_text(done: dict[str, Any]) -> str:
@@ -281,6 +298,10 @@ def _erase_text(done: dict[str, Any]) -> str:
     lines += [
         f"related: entity {name} shares a key column with it; if it is the same, erase it too"
         for name in done["related"]
+    ]
+    lines += [
+        f"other entities lack their online features until you run: tondo features materialize {v}"
+        for v in done.get("materializeAgain", ())
     ]
     lines += [f"remains: {remains}" for remains in done["remains"]]
     lines += [f"outside: {outside}" for outside in done["outside"]]

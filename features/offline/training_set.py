@@ -230,7 +230,7 @@ def erase_from_parquet(path: Path, subject: Subject) -> Erased:
         return Erased(looked=1)
     partial, rows, size = path.with_suffix(".part"), 0, path.stat().st_size
     with (
-        pq.ParquetFile(path, pre_buffer=False) as file,
+        _opened(path) as file,
         pq.ParquetWriter(partial, file.schema_arrow, compression=_codec(file)) as writer,
     ):
         for table in _groups(file, file.schema_arrow.names):
@@ -243,12 +243,25 @@ def erase_from_parquet(path: Path, subject: Subject) -> Erased:
 
 def has_rows_of(path: Path, subject: Subject) -> bool:
     """Whether a Parquet file has rows of an entity."""
-    with pq.ParquetFile(path, pre_buffer=False) as file:
+    with _opened(path) as file:
         ways = subject.ways(file.schema_arrow)
         names = list(dict.fromkeys(name for way in ways for name in way))
         return bool(ways) and any(
             pc.any(subject.rows_of(table)).as_py() for table in _groups(file, names)
         )
+
+
+@contextmanager
+def _opened(path: Path) -> Iterator[pq.ParquetFile]:
+    """Opens a Parquet file. Raises DamagedData, because Arrow's errors do not name the file."""
+    try:
+        with pq.ParquetFile(path, pre_buffer=False) as file:
+            yield file
+    except (pa.ArrowInvalid, OSError) as error:
+        if getattr(error, "errno", None):  # the disk has failed, not the decoding
+            raise
+        hint = "Restore it from a backup, or remove its training set or run."
+        raise DamagedData(f"{path} is damaged: {error}", hint) from error
 
 
 def _groups(file: pq.ParquetFile, names: list[str]) -> Iterator[pa.Table]:

@@ -121,7 +121,8 @@ def test_erasing_across_projects_is_an_explicit_choice(
         erase(shared, library, subject_of(library, "ann_card", {"card": KEY}), lambda *_: None)
     refused = tondo(*ERASE)
     assert (refused.code, "projects ann, bob" in refused.err) == (1, True)
-    assert digests(home) == before
+    changed = {name for name, _ in digests(home).items() ^ before.items()}
+    assert changed == {str(shared.home.changes.relative_to(home)), "run/audit/refusals.json"}
     hint = shlex.split(refused.err.partition("Run: tondo ")[2])
     for _ in range(2):
         assert tondo(*hint).code == 0

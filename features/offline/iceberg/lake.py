@@ -27,6 +27,7 @@ from pyiceberg.table import FileScanTask, Table
 from sqlalchemy import delete, event, insert, select
 
 from tondo.features.clock import Clock, SystemClock
+from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.erasure import Erasure
 from tondo.features.offline.iceberg.files import LakeIO, database_error, remove, telling, written_by
 from tondo.features.offline.iceberg.heads import PREVIOUS, Change, Heads, latest_of
@@ -378,7 +379,12 @@ class IcebergLake:
             return schema.empty_table().select(names)
         with telling(name):
             scan = ArrowScan(table.metadata, table.io, table.schema().select(*read), pushed(where))
-            rows = scan.to_table([FileScanTask(file.data) for file in files])
+            try:
+                rows = scan.to_table([FileScanTask(file.data) for file in files])
+            except (pa.ArrowInvalid, OSError) as error:
+                if isinstance(error, pa.ArrowInvalid) or is_local(table.location()):
+                    check_readable(table.io, (file.data.file_path for file in files))
+                raise
         return matching(rows.select(read).cast(schema), where).select(names)
 
     def describe(self, name: str) -> TableInfo:

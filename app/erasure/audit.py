@@ -1,0 +1,29 @@
+"""Entries of the audit log for erasures that have no proof to refer to. None has the key."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tondo.app.platform.change_record import PLATFORM, is_recorded, mark_recorded, on_record
+from tondo.app.platform.changes import outcome_of
+from tondo.app.platform.compose import Platform
+
+
+def record_attempt(platform: Platform, entity: str, outcome: str, reason: str = "") -> None:
+    """Records how an attempt ended; only warns if that is not possible."""
+    if platform.home.root.exists():
+        with on_record(platform, PLATFORM, "erasure", "erase", entity, required=False) as attempt:
+            attempt.outcome, attempt.reason = outcome, reason
+
+
+@contextmanager
+def failures_recorded(platform: Platform, entity: str = "") -> Iterator[None]:
+    """Records an error of the block once, and only by its type: its text may have the key."""
+    try:
+        yield
+    except (Exception, KeyboardInterrupt) as error:
+        if not is_recorded(error):
+            record_attempt(platform, entity, outcome_of(error), type(error).__name__)
+            mark_recorded(error)
+        raise

@@ -1,0 +1,92 @@
+"""Finds features whose values can be keys of an entity, such as ``last(col("customer_id"))``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from itertools import chain
+
+from tondo.app.erasure.lineage import Lineage
+from tondo.features.aggregations import Aggregation
+from tondo.features.definitions import FeatureView, RequestView, Source, ViewRole
+from tondo.features.language.derivation import read_features
+from tondo.features.language.expressions import Col, Expr
+from tondo.features.plan import ServicePlan
+
+KeyValues = dict[str, bool]
+"""Columns or features that can have the key: True if also as a number, False if only as text.
+
+Other numbers in them, such as the counts of a histogram, equal the key only by chance.
+"""
+_RETURN_VALUES = ("first", "last", "min", "max", "top_k")
+_STORE_VALUES = (*_RETURN_VALUES, "histogram", "distinct")
+
+
+def in_plan(lineage: Lineage, plan: ServicePlan) -> KeyValues:
+    """The output columns of a plan that can have the key."""
+    roles = ((part.role, part.view) for part in plan.views)
+    return _outputs(lineage, roles, [part.view for part in plan.requests])
+
+
+def in_model(lineage: Lineage, family: str) -> KeyValues:
+    """The same for all versions of a model family."""
+    inventory = lineage.inventory
+    views = [use.view for use in inventory.model_uses(family)]
+    members = chain(*(each.item.views for each in chain(*inventory.services.values())))
+    roles = [(m.role, m.view) for m in members if isinstance(m, ViewRole) and m.view in views]
+    roles += [(view.name, view) for view in views]
+    return _outputs(lineage, roles, [each.item for each in chain(*inventory.requests.values())])
+
+
+def in_cells(lineage: Lineage, view: FeatureView) -> set[str]:
+    """The source columns from which keys get into the online cells of other entities."""
+    stored = chain(*(_stored_columns(each) for each in view.aggregations.values()))
+    return {*stored}.intersection(_in_source(lineage, view.source)) - {*view.entity.keys}
+
+
+def _stored_columns(aggregation: Aggregation) -> list[str]:
+    of, group = aggregation.of, aggregation.group
+    values = of.names() if of is not None and aggregation.kind in _STORE_VALUES else ()
+    return [*values, *([] if group is None else [group])]
+
+
+def _in_source(lineage: Lineage, source: Source) -> KeyValues:
+    # One part of a composite key does not identify the entity.
+    own = {columns[0]: True for columns in lineage.table(source.table).erased if len(columns) == 1}
+    return _outputs(lineage, ((one.role, one.view) for one in source.joined_views), []) | own
+
+
+def _in_view(lineage: Lineage, view: FeatureView) -> KeyValues:
+    columns, features = _in_source(lineage, view.source), KeyValues()
+    for name, each in view.aggregations.items():
+        if each.kind in _RETURN_VALUES and isinstance(each.of, Col) and each.of.name in columns:
+            features[name] = columns[each.of.name]
+        elif each.group in columns or (
+            each.kind != "distinct" and not columns.keys().isdisjoint(_stored_columns(each))
+        ):
+            features[name] = False
+    return _with_derived(features, view.derived)
+
+
+def _outputs(
+    lineage: Lineage, roles: Iterable[tuple[str, FeatureView]], requests: list[RequestView]
+) -> KeyValues:
+    refs = {
+        f"{role}:{name}": is_number
+        for role, view in roles
+        for name, is_number in _in_view(lineage, view).items()
+    }
+    for _ in requests if refs else ():  # request views can read each other, in any order
+        for view in requests:
+            features = _with_derived(refs, view.features)
+            refs |= {f"{view.name}:{name}": False for name in view.features if name in features}
+    return {ref.replace(":", "__"): is_number for ref, is_number in refs.items()}
+
+
+def _with_derived(features: KeyValues, derived: Mapping[str, Expr]) -> KeyValues:
+    """These features, and those that are computed from them."""
+    new = {
+        name: False
+        for name, expr in derived.items()
+        if name not in features and not features.keys().isdisjoint(read_features(expr))
+    }
+    return _with_derived(features | new, derived) if new else features

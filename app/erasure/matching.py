@@ -1,0 +1,64 @@
+"""Tells a key from longer keys that contain it, such as ``customer-77`` from ``customer-770``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum
+from typing import Any
+
+
+class Match(IntEnum):
+    """What some bytes have of a key; the highest result of a file counts."""
+
+    NONE = 0
+    OTHER = 1
+    """Only other keys that contain it."""
+    UNSURE = 2
+    KEY = 3
+
+
+class KeyMatcher:
+    """Searches bytes for the ``forms`` of a key; ``longer`` are those of other keys."""
+
+    def __init__(self, forms: Sequence[bytes], longer: Iterable[bytes] = ()) -> None:
+        self._longer = set(longer)
+        self._spans = {
+            form: {(other.find(form), len(other)) for other in self._longer if form in other}
+            for form in forms
+        }
+
+    def match(self, data: Any, *, is_value: bool = False) -> Match:
+        """Searches a file's bytes, or with ``is_value`` a single decoded value."""
+        result = Match.NONE
+        for match in self._matches(data, is_value):
+            result = max(result, match)
+            if result is Match.KEY:
+                break
+        return result
+
+    def _matches(self, data: Any, is_value: bool) -> Iterator[Match]:
+        for form, spans in self._spans.items():
+            at = data.find(form, 0)
+            while at >= 0:
+                around = ((at - offset, at - offset + size) for offset, size in spans)
+                others = [(a, b) for a, b in around if a >= 0 and data[a:b] in self._longer]
+                # In a file, the key and the start of the next value can spell a longer key.
+                if any(is_value or _is_delimited(data, *span) for span in others):
+                    yield Match.OTHER
+                else:
+                    end = at + len(form)
+                    is_inside = data[max(at - 1, 0) : at].isalnum() or data[end : end + 1].isalnum()
+                    is_unsure = (others or is_inside) and not _is_delimited(data, at, end)
+                    yield Match.UNSURE if is_unsure else Match.KEY
+                at = data.find(form, at + 1)
+
+
+def _is_delimited(data: Any, start: int, end: int) -> bool:
+    """Whether bytes are in quotes, or follow their length as in keys, msgpack, Avro or Parquet."""
+    before, size = data[max(start - 4, 0) : start], end - start
+    if before.endswith(b'"') and data[end : end + 2].lstrip(b"\\").startswith(b'"'):
+        return True
+    lengths = [size.to_bytes(4, "big"), size.to_bytes(4, "little")]
+    if size < 64:
+        lengths += [bytes([2 * size]), bytes([0xA0 + size] if size < 32 else [0xD9, size])]
+    return bool(before.endswith(tuple(lengths)))
