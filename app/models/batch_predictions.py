@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from tondo.app.control.names import TABLE
 from tondo.app.errors import BadInput, Conflict
+from tondo.app.platform.change_record import on_record
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import TABLE_PROJECT
 from tondo.app.store.large_work import join_with, runner_for
 from tondo.app.store.retrieval import typed_file
 from tondo.app.store.storage_quota import StorageQuota
+from tondo.app.store.table_owners import check_predictions_table
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.outputs import (
     SUFFIXES,
@@ -48,14 +52,53 @@ def predict_rows(
     advance: Advance,
     format: Format | None = None,
     part: str = "",
+    project: str = "",
 ) -> Data:
     """Joins the features of every row as of its time, scores it, and writes ``out``.
 
     ``spine`` and ``out`` are files or tables of the lake; ``format`` says how the file is written.
-    ``part`` is the side of two towers to take the vectors of. Raises BadInput or NotFound, and
-    Conflict if the table already has the predictions of this run, or the quota has no room for
-    them; then nothing is written.
+    ``part`` is the side of two towers to take the vectors of. Tables are those of ``project``,
+    by default the model's. Raises BadInput or NotFound, and Conflict if the table belongs to
+    another project, already has the predictions of this run, or the quota has no room for them;
+    then nothing is written.
     """
+    if _is_table(spine):
+        spine = _stored_name(platform, project, spine)
+    write = partial(_write_predictions, platform, version, spine, time_column, run, advance)
+    if not _is_table(out):
+        return write(format, part, out, project)
+    project = _writing_project(platform, project, version.family)
+    out = _stored_name(platform, project, out)
+    with on_record(platform, "", version.name, "predict", f"out={out}, run={run}"):
+        check_predictions_table(platform, project, out)
+        return write(format, part, out, project)
+
+
+def _writing_project(platform: Platform, project: str, family: str) -> str:
+    """The caller's project if it is applied, and otherwise the model's."""
+    with platform.catalog() as catalog:
+        if catalog.find("Project", project) is not None:
+            return project
+        stored = catalog.find("ModelFamily", family)
+    return "" if stored is None else stored.resource.project
+
+
+def _stored_name(platform: Platform, project: str, table: str) -> str:
+    return platform.names(TABLE).existing(project, TABLE, table) or table
+
+
+def _write_predictions(
+    platform: Platform,
+    version: ModelVersion,
+    spine: str,
+    time_column: str,
+    run: str,
+    advance: Advance,
+    format: Format | None,
+    part: str,
+    out: str,
+    project: str,
+) -> Data:
     if not _RUN.fullmatch(run):
         raise BadInput(f"{run!r} is not a valid run id", "Use letters, digits, dots and dashes.")
     check_whole(version)
@@ -85,10 +128,9 @@ def predict_rows(
         count = _predict(platform, model, joined, target, advance)
         if is_table:
             predictions = pq.read_table(target)
-            quota = StorageQuota.of_resource(platform, "ModelFamily", version.family)
-            quota.check_tables([predictions])
+            StorageQuota.of(platform, project).check_tables([predictions])
             lake.create(TableSpec(out, predictions.schema.remove_metadata()))
-            lake.append(out, predictions, digest=run, summary={TABLE_PROJECT: quota.project})
+            lake.append(out, predictions, digest=run, summary={TABLE_PROJECT: project})
     return {
         "out": out,
         "rows": count,

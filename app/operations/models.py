@@ -239,7 +239,12 @@ def report(
 
 @operation("POST", "/models/{reference}/predictions", Role.VIEWER, changes=False)
 def predict_rows(
-    platform: Platform, reference: str, request: Prediction, advance: Advance, out: NewFile
+    platform: Platform,
+    who: Identity,
+    reference: str,
+    request: Prediction,
+    advance: Advance,
+    out: NewFile,
 ) -> Data:
     """Predicts rows with the features as of their times; the result is a file."""
     version = _version(platform, reference)
@@ -253,6 +258,7 @@ def predict_rows(
         advance,
         request.written.format,
         request.part,
+        who.project,
     )
 
 

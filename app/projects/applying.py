@@ -22,6 +22,7 @@ from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.loading import check_against_tables, load_path, unique
 from tondo.app.projects.references import unknown_references
+from tondo.app.store.table_owners import check_new_tables
 from tondo.features.library import Library
 from tondo.features.sources import Source
 
@@ -209,4 +210,5 @@ def own_library(platform: Platform, path: Path) -> Library:
 
 def check(platform: Platform, resources: Sequence[Resource]) -> None:
     """Raises DefinitionError or Conflict for resources that do not fit the tables."""
+    check_new_tables(platform, resources)
     check_against_tables(resources, platform.with_table_schemas, platform.check_source)

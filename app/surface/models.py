@@ -426,7 +426,8 @@ def predict(
     for remark in done["remarks"]:
         note(remark)
     made_by = f"{done['family']}:{done['version']}"
-    text = f"{done['rows']:,} rows by {made_by} into {out} (run {done['run']})"
+    place = done["out"] if out.startswith("lake.") else out  # a table's name may have a prefix
+    text = f"{done['rows']:,} rows by {made_by} into {place} (run {done['run']})"
     show_one(done, output, lambda: text)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -13,18 +14,21 @@ from tests.learnable_flights import START, flights_library
 from tests.made_packages import FAMILY, store
 from tests.unit.conftest import create_table, times
 from tondo.app.control.catalog import Put
-from tondo.app.control.resources import make
+from tondo.app.control.resources import make, of_definition
 from tondo.app.errors import BadInput, Conflict
+from tondo.app.lifecycle.audit import changes
 from tondo.app.lifecycle.replica import Loader
 from tondo.app.models.batch_predictions import predict_rows
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.store.online import materialize
+from tondo.features import Source
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.offline.lake import source_table
 from tondo.features.testing import ManualClock
 from tondo.serving.batch import ADDED
 from tondo.serving.models.desired import DesiredModel
+from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.answer import PREDICTED_CLASS, Answer
 
@@ -75,11 +79,14 @@ def spine(q: int = Q) -> pa.Table:
     return pa.Table.from_pylist(ROWS).append_column("event_time", times([q] * len(ROWS)))
 
 
-def predicted(platform: Platform, version: ModelVersion, spine: Any, out: Any) -> dict[str, Any]:
+def predicted(
+    platform: Platform, version: ModelVersion, spine: Any, out: Any, project: str = ""
+) -> dict[str, Any]:
     """One batch."""
     return predict_rows(
         *(platform, version, str(spine), str(out), "event_time", "run-1"),
         lambda *_: None,
+        project=project,
     )
 
 
@@ -141,3 +148,31 @@ def test_a_column_that_is_taken_is_said_before_anything_is_written(
     with pytest.raises(BadInput, match="already have a column 'prediction'"):
         predicted(platform, version, tmp_path / "rows.parquet", tmp_path / "out.parquet")
     assert not (tmp_path / "out.parquet").exists()
+
+
+@pytest.mark.parametrize("version", [CLASSES], indirect=True)
+def test_predictions_go_only_to_tables_of_their_project(
+    platform: Platform, version: ModelVersion
+) -> None:
+    """A project's own name for a table is resolved, and the audit log has every attempt."""
+    create_table(platform.lake(), "lake.asked", spine())
+    tables = {"loans": "lake.loans", "scores": "lake.scores", "shop.scores": "lake.shop.scores"}
+    resources = [make("Project", name, {}, project=name) for name in ("bob", "shop")]
+    resources.append(make("ModelFamily", FAMILY, {"service": "late"}, project="shop"))
+    for name, table in tables.items():
+        source = of_definition(Source(name, table=table, event_time="event_time"))
+        resources.append(replace(source, project="shop" if "shop" in name else "bob"))
+    with platform.catalog_writer("a test") as catalog:
+        catalog.write([Put(each, 0) for each in resources])
+    predicted(platform, version, "lake.asked", "lake.batch", "bob")
+    before = platform.tables()
+    refused = ["lake.loans", "lake.loans_dead_letters", "lake.batch", "lake.bob.new"]
+    for table in (*refused, table_name(FAMILY)):
+        for project in ("shop", ""):
+            with pytest.raises(Conflict, match=r"belongs to project bob|is reserved"):
+                predicted(platform, version, "lake.asked", table, project)
+    assert platform.tables() == before
+    done = predicted(platform, version, "lake.asked", "lake.scores", "shop")
+    assert platform.lake().describe(done["out"]).spec.name == "lake.shop.scores"
+    entries = [each for each in changes(platform) if each["action"].startswith("predict")]
+    assert [each["outcome"] for each in entries] == ["done", *["failed"] * 10, "done"]

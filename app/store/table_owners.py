@@ -1,0 +1,134 @@
+"""Finds the projects that a lake table belongs to, and keeps other projects from writing to it.
+
+A table has the rows of a source, its dead letters, a prediction log, or batch predictions.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from functools import cached_property
+
+from tondo.app.control.chains import homes_of_logs
+from tondo.app.control.namespaces import prefix_for, prefix_of
+from tondo.app.control.resources import Resource
+from tondo.app.errors import Conflict
+from tondo.app.platform.compose import Platform
+from tondo.app.platform.data_usage import TABLE_PROJECT
+from tondo.features.sources import DEAD_LETTERS
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
+
+_KINDS = ("Chain", "ModelFamily", "Project", "Source")
+
+
+def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
+    """Raises Conflict if applying the resources would give a project a table of another one.
+
+    Only sources can share a table. What is already applied stays valid.
+    """
+    if not any(each.kind in _KINDS for each in resources):
+        return
+    before, after = _Owners(platform), _Owners(platform, resources)
+    for resource in resources:
+        table, project = _table_of(resource), resource.project
+        if not table or not project or project in before.of_sources(table):
+            continue
+        if before.table_of_source.get(resource.name) == table:  # its project was renamed
+            continue
+        batches = set() if before.of_sources(table) else before.of_batches(table)
+        if _excludes(after.of_derived(table) | batches, project):
+            raise Conflict(
+                f"{resource.address}: the table {table} belongs to another project",
+                "Choose another name for table=.",
+            )
+        letters = f"{table}{DEAD_LETTERS}"
+        if not before.of_sources(table) and _excludes(after.of_rows(letters), project):
+            raise Conflict(
+                f"{resource.address}: its dead letters would go to {letters}, which belongs to "
+                "another project",
+                "Choose another name for table=.",
+            )
+    new_logs = {log: project for log, project in after.logs.items() if log not in before.logs}
+    for table in after.log_like_tables() if new_logs else ():
+        project = new_logs.get(family_table(table), "")
+        if project and _excludes(after.of_rows(table), project):
+            raise Conflict(
+                f"a new model would log its predictions to {table}, which belongs to another "
+                "project",
+                "Choose another name for the model.",
+            )
+
+
+def check_predictions_table(platform: Platform, project: str, table: str) -> None:
+    """Raises Conflict unless a project may write batch predictions to the table."""
+    owners = _Owners(platform)
+    hint = "Choose a new table, or the table of one of this project's sources."
+    if owners.of_derived(table):
+        content = "dead letters" if table.endswith(DEAD_LETTERS) else "a prediction log"
+        raise Conflict(f"{table} is reserved for {content}", hint)
+    if _excludes(projects := owners.of_rows(table) or owners.of_prefix(table), project):
+        names = " and ".join(sorted(projects))
+        raise Conflict(f"{table} belongs to project {names}, not to {project}", hint)
+
+
+def _excludes(owners: set[str], project: str) -> bool:
+    return bool(owners and project) and project not in owners
+
+
+def _table_of(resource: Resource) -> str:
+    """The lake table of a source; empty for other resources, and for external tables."""
+    source = resource.spec["definition"] if resource.kind == "Source" else {}
+    return str(source.get("table", "")) if source.get("at") is None else ""
+
+
+class _Owners:
+    """The projects of tables, as they would be with the ``added`` resources."""
+
+    def __init__(self, platform: Platform, added: Iterable[Resource] = ()) -> None:
+        self._platform = platform
+        with platform.catalog() as catalog:
+            current, former = catalog.resources(*_KINDS), catalog.replaced("Source")
+        resources = {each.address: each for each in (*current, *added)}.values()
+        self._projects = {r.name if r.kind == "Project" else r.project for r in resources} - {""}
+        self._former = {_table_of(each): each.project for each in former}
+        self._current = defaultdict[str, set[str]](set)
+        self.table_of_source: dict[str, str] = {}
+        for each in resources:
+            if table := _table_of(each):
+                self._current[table].add(each.project)
+                self.table_of_source[each.name] = table
+        self.logs = {table_name(name): home for name, home in homes_of_logs(resources).items()}
+
+    def of_sources(self, table: str) -> set[str]:
+        """The projects with a source on the table, or else the last one that had one."""
+        return (self._current.get(table) or {self._former.get(table, "")}) & self._projects
+
+    def of_batches(self, table: str) -> set[str]:
+        """The project that wrote batch predictions to the table."""
+        if table not in self._tables:
+            return set()
+        summary = self._platform.lake().describe(table).summary
+        return {summary.get(TABLE_PROJECT, "")} & self._projects
+
+    def of_rows(self, table: str) -> set[str]:
+        """The projects that chose this name for a table of their own."""
+        return self.of_sources(table) or self.of_batches(table)
+
+    def of_derived(self, table: str) -> set[str]:
+        """The projects whose dead letters or logged predictions go to the table."""
+        if table.endswith(DEAD_LETTERS):
+            return self.of_sources(table.removesuffix(DEAD_LETTERS))
+        return {self.logs.get(family_table(table), "")} & self._projects
+
+    def of_prefix(self, table: str) -> set[str]:
+        """The projects whose prefix the table's name has."""
+        return {each for each in self._projects if prefix_for(each) == prefix_of(table)}
+
+    def log_like_tables(self) -> list[str]:
+        """The existing and declared tables with a name that a prediction log could have."""
+        tables = self._tables | self._current.keys()
+        return sorted(each for each in tables if each.startswith(LOG_PREFIX))
+
+    @cached_property
+    def _tables(self) -> set[str]:
+        return set(self._platform.tables())
