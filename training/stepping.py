@@ -13,6 +13,7 @@ from tondo.training.caching.cache import Output, StepCache
 from tondo.training.caching.code import Code
 from tondo.training.caching.keys import Project, frame_digest, key_of, seen_by
 from tondo.training.canvas import STEPS, Resources
+from tondo.training.errors import TrainingError
 from tondo.training.progress import Progress
 from tondo.training.steps import RunContext
 
@@ -23,6 +24,12 @@ _INPUTS: dict[str, tuple[str, ...]] = {
     "evaluate": ("prepare", "assemble"),
 }
 """The steps whose outputs a step receives."""
+_OUTPUTS = {
+    "prepare": "a Dataset",
+    "train": "a FittedModel",
+    "assemble": "a Package",
+    "evaluate": "an Evaluation",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,8 +88,8 @@ class Stepper:
         def work() -> Any:
             values = [each.value for each in inputs]
             if resources is None or self.elsewhere is None:
-                return function(context, *values)
-            return self.elsewhere(name, resources, context, values)
+                return _checked(name, function, function(context, *values))
+            return _checked(name, function, self.elsewhere(name, resources, context, values))
 
         return self._output(name, code, context, digests, work)
 
@@ -154,3 +161,15 @@ class Stepper:
             reason = error.what if isinstance(error, BadInput) else str(error)
             self.remarks.append(f"{name} is not cached: {reason}")
             return ""
+
+
+def _checked(name: str, function: Callable[..., Any], output: Any) -> Any:
+    """The output of a step. Raises TrainingError, at the step's definition, for None."""
+    if output is not None:
+        return output
+    code = getattr(function, "__code__", None)
+    place = f"{code.co_filename}:{code.co_firstlineno}: " if code else ""
+    raise TrainingError(
+        f"{place}the {name} step returned None instead of {_OUTPUTS[name]}",
+        f"Return {_OUTPUTS[name]}, as tondo.training.steps.{name} does.",
+    )

@@ -11,6 +11,7 @@ import os
 import secrets
 import signal
 import threading
+import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -40,6 +41,11 @@ def is_at_work(folder: Path) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     return False
+
+
+def has_exited(folder: Path) -> bool:
+    """Whether the run has had a process, which is no longer alive."""
+    return (folder / _LOCK).exists() and not is_at_work(folder)
 
 
 def last_sign(folder: Path) -> int:
@@ -121,19 +127,28 @@ def cancellable(folder: Path) -> Iterator[None]:
 
 
 def interruption(folder: Path, error: BaseException) -> BaseException | None:
-    """The interruption that an error came from: Cancelled or KeyboardInterrupt, if any.
-
-    One that arrives in compiled code may come out as another error, and Ray Train answers Ctrl-C
-    with SystemExit.
-    """
+    """The interruption that an error came from: Cancelled or KeyboardInterrupt, if any."""
     if by := cancelled_by(folder):
         return _cancelled(folder, by)
+    return KeyboardInterrupt() if is_interrupt(error) else None
+
+
+def is_interrupt(error: BaseException) -> bool:
+    """Whether an error came from Ctrl-C or another signal.
+
+    One that arrives in compiled code may come out as another error, and Ray's signal handlers raise
+    SystemExit. Any other call of ``sys.exit`` is a failure.
+    """
     cause: BaseException | None = error
     while cause is not None:
-        if isinstance(cause, KeyboardInterrupt | SystemExit):
-            return KeyboardInterrupt()
+        if isinstance(cause, KeyboardInterrupt):
+            return True
+        if isinstance(cause, SystemExit):
+            frames = [frame for frame, _ in traceback.walk_tb(cause.__traceback__)]
+            if not frames or frames[-1].f_globals.get("__name__", "").startswith("ray."):
+                return True
         cause = cause.__cause__ or cause.__context__
-    return None
+    return False
 
 
 def _watch(folder: Path, stop: threading.Event) -> None:

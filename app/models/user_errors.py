@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tondo.app.errors import Cancelled, TondoError
+from tondo.app.models.run_folder import is_interrupt
 from tondo.features.extras import install_hint
 from tondo.training.errors import TrainingError
 
@@ -27,20 +28,25 @@ def user_errors(*projects: Path) -> Iterator[None]:
     """Raises errors of the block as ``models/x/model.py:12: ValueError: …``.
 
     Paths are relative to the project's folder, which may be a copy that the user has never seen.
-    Errors that did not pass through the code of one of the ``projects`` are left as they are.
+    Errors that did not pass through the code of one of the ``projects`` are left as they are,
+    except for ``sys.exit``, which must not end the caller's process.
     """
     try:
         yield
     except Cancelled:
         raise
-    except Exception as error:
+    except (Exception, SystemExit) as error:
+        if isinstance(error, SystemExit) and is_interrupt(error):
+            raise
         for project in projects:
             if (located := _located(error, project.resolve())) is not None:
                 raise located from error
+        if isinstance(error, SystemExit):
+            raise TrainingError(_summary(error), _HINT) from error
         raise
 
 
-def _located(error: Exception, project: Path) -> TondoError | None:
+def _located(error: BaseException, project: Path) -> TondoError | None:
     if not isinstance(error, TondoError):
         place = _location(error, project)
         hint = install_hint(error) or _HINT

@@ -10,6 +10,7 @@ import pytest
 from tests.conftest import Tondo
 from tests.released_home import unpacked
 from tondo.app.errors import TondoError
+from tondo.app.models.run_folder import interruption
 from tondo.app.models.user_errors import user_errors
 
 pytestmark = pytest.mark.usefixtures("no_plots")
@@ -30,6 +31,7 @@ MODEL = replace(MODEL, train=lambda context, dataset: custom_model(Own, dataset)
 """
 PREDICT, LOAD = "predict(self, rows)", "load(self, folder)"
 STEP = "def fail(*_):\n    raise KeyError('colour')  # here\n\nMODEL = replace(MODEL, {}=fail)\n"
+EXIT = "import sys\nMODEL = replace(MODEL, train=lambda *_: sys.exit({}))  # here\n"
 APART = "from tondo.training import Resources\n" + (
     "MODEL = replace(MODEL, step_resources={'prepare': Resources(time_limit=600_000_000)})\n"
 )
@@ -45,8 +47,12 @@ CASES = {
     ),
     "prepare": (STEP.format("prepare"), "KeyError: 'colour'"),
     "train": (STEP.format("train"), "KeyError: 'colour'"),
+    "exit": (EXIT.format("'no GPU found'"), "SystemExit: no GPU found"),
+    "no result": ("MODEL = replace(MODEL, train=lambda *_: None)  # here\n", "returned None"),
 }
 SLOW_CASES = {
+    "exit with 0": (EXIT.format(0), "SystemExit: 0"),
+    "no dataset": ("MODEL = replace(MODEL, prepare=lambda _: None)  # here\n", "returned None"),
     "own process": (STEP.format("prepare") + APART, "KeyError: 'colour'"),
     "predict": (CUSTOM.format(method=PREDICT, other=LOAD), "ZeroDivisionError"),
     "load": (CUSTOM.format(method=LOAD, other=PREDICT), "ZeroDivisionError"),
@@ -76,6 +82,20 @@ def test_a_failed_training_names_the_line(
         run = tondo("runs", "show", "mine", "-o", "json").data
         assert run["message"] == run["error"]["what"]
         assert run["message"].startswith(error.removeprefix("Error: "))
+
+
+@pytest.mark.parametrize(
+    ("module", "code"),
+    [
+        ("ray.train", "raise SystemExit(0)"),
+        ("model", "try:\n    raise KeyboardInterrupt\nfinally:\n    raise SystemExit(1)"),
+    ],
+)
+def test_an_exit_after_ctrl_c_stays_an_interruption(tmp_path: Path, module: str, code: str) -> None:
+    """Ray's signal handler exits from inside the user's step, and so may the step itself."""
+    with pytest.raises(SystemExit) as raised, user_errors(tmp_path):
+        exec(compile(code, str(tmp_path / "model.py"), "exec"), {"__name__": module})
+    assert isinstance(interruption(tmp_path, raised.value), KeyboardInterrupt)
 
 
 def test_a_traceback_from_another_process_is_read(tmp_path: Path) -> None:
