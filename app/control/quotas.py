@@ -27,7 +27,7 @@ class Used:
 
     def data(self) -> dict[str, Any]:
         """As JSON-able data."""
-        hours = {"cpuHours": round(self.cpu_hours, 2), "gpuHours": round(self.gpu_hours, 2)}
+        hours = {"cpuHours": round(self.cpu_hours, 6), "gpuHours": round(self.gpu_hours, 6)}
         return {"trainings": self.trainings, **hours}
 
 
@@ -53,7 +53,8 @@ def spent(quotas: Mapping[str, QuotaSpec], project: str, now: Used) -> str:
         hours = ((now.cpu_hours, quota.cpu_hours, "CPU"), (now.gpu_hours, quota.gpu_hours, "GPU"))
         for total, allowed, kind in hours:
             if allowed is not None and total >= allowed:
-                much = f"{total:,.1f} of {allowed:,g} {kind} hours in 30 days"
+                shown = f"{total:,.1f}" if total >= 1 else f"{total:.3g}"
+                much = f"{shown} of {allowed:,g} {kind} hours in 30 days"
                 return f"project {project} has used {much} ({address})"
     return ""
 

@@ -8,7 +8,6 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
-from tondo.app.access.roles import caller
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.quotas import WINDOW, Used, deployments_of, quotas_of, spent, used
 from tondo.app.control.resources import Resource, Status, Stored
@@ -18,11 +17,12 @@ from tondo.app.errors import Conflict
 from tondo.app.models.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
 from tondo.app.models.costs import run_costs
 from tondo.app.models.request import family_of, job_of
+from tondo.app.models.run_folder import has_exited
 from tondo.app.models.training_slots import Slot, admission_lock, held_slots, holding
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import usage_under
-from tondo.app.platform.submitters import current_job, current_submitter
+from tondo.app.platform.submitters import current_job
 from tondo.features.durations import HOUR, SECOND
 
 _Known = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, Used]]
@@ -87,13 +87,9 @@ def admitting_job(platform: Platform, project: str) -> Iterator[None]:
 
 @contextmanager
 def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
-    """Counts the block as a training in this process. Raises Conflict if it exceeds a quota.
-
-    Quotas do not hold back an operator who works while the platform is down.
-    """
-    is_limited = platform.cluster() or caller.get() or current_submitter()
+    """Counts the block as a training in this process. Raises Conflict if it exceeds a quota."""
     with ExitStack() as held:
-        if is_limited and current_job() != job_of(run):  # else it was admitted with its job
+        if current_job() != job_of(run):  # else it was admitted with its job
             with admission_lock(platform.home):
                 refuse_over_quota(platform, family, run)
                 held.enter_context(holding(platform.home, Slot(run, family, current_job())))
@@ -166,7 +162,9 @@ def _open_trainings(
     """
     yield from held_slots(platform.home)
     for run in catalog.in_phase("Run", *OPEN):
-        yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
+        # While the platform is down, nothing records the end of a run that was killed.
+        if not has_exited(platform.home.training / run.resource.name):
+            yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
     for id, about in open_jobs.items():
         if (name := id.removeprefix(job_of(""))) != id:
             yield Slot(name, about.get("model") or family_of(name), about.get(jobs.PARENT, ""))

@@ -186,8 +186,7 @@ class Store(Installation):
 
         with failure_on_record(self._platform, "", model, "train"):
             run = self._request(model, request, project)
-            if self._platform.cluster() is not None:
-                refuse_over_quota(self._platform, run.family, run.run_id)
+            refuse_over_quota(self._platform, run.family, run.run_id)
         run_here(self._platform, run, advance)
         return self._ended(self.run(run.run_id))
 

@@ -15,10 +15,13 @@ from tests.released_home import unpacked
 from tondo.app.access.roles import Identity, caller
 from tondo.app.control.catalog import Put
 from tondo.app.control.documents import status_data
+from tondo.app.control.quotas import Used, spent
 from tondo.app.control.resources import make
 from tondo.app.control.runs import run_status
+from tondo.app.control.specs import QuotaSpec
 from tondo.app.errors import Conflict
 from tondo.app.models.compute_usage import USAGE_FILE, metered, saved_usage, unrecorded_usage
+from tondo.app.models.run_folder import at_work
 from tondo.app.models.training_quota import TrainingQuotas, training_slot
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform, open_platform
@@ -61,6 +64,38 @@ def test_trainings_that_start_at_once_share_the_quota(platform: Platform) -> Non
     with ThreadPoolExecutor(6) as threads:
         assert sum(threads.map(is_admitted, range(6))) == 2
     assert TrainingQuotas(platform).over(FAMILY) == ""
+
+
+@pytest.mark.parametrize("limit", ["trainings", "cpu_hours"])
+def test_quotas_hold_for_the_local_operator(platform: Platform, limit: str) -> None:
+    """Also while the platform is down. The refusal is in the audit log."""
+    caller.set(None)
+    _limit(platform, **{limit: 0})
+    store = python_api.open()
+    with pytest.raises(Conflict, match="Quota/teams"):
+        store.train(FAMILY)
+    assert "Quota/teams" in store.audit()[-1]["reason"]
+    with pytest.raises(Conflict, match="Quota/teams"), training_slot(platform, FAMILY, "rebuild"):
+        pass
+
+
+def test_a_killed_training_gives_up_its_place(platform: Platform) -> None:
+    """Its record still says that it is running."""
+    _limit(platform, trainings=1)
+    folder = platform.home.training / "killed"
+    folder.mkdir()
+    status = status_data(run_status("Running", "training", platform.clock.now(), {}))
+    with at_work(folder), control(platform, "a test") as commands:
+        commands.ask("record_run", {"name": "killed", "spec": {"model": FAMILY}, "status": status})
+        assert "1 of 1" in TrainingQuotas(platform).over(FAMILY)
+    assert TrainingQuotas(platform).over(FAMILY) == ""
+
+
+def test_short_trainings_are_not_shown_as_zero() -> None:
+    """Neither in the usage nor in a refusal."""
+    used, quota = Used(cpu_hours=0.0012), QuotaSpec(given="*", cpu_hours=0.001)
+    assert used.data()["cpuHours"] == 0.0012
+    assert "0.0012 of 0.001 CPU hours" in spent({"Quota/teams": quota}, "shop", used)
 
 
 def test_overlapping_and_resumed_trainings_count_once(tmp_path: Path) -> None:
