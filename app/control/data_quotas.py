@@ -22,13 +22,15 @@ class DataUsage:
     """What a project had received and stored at the time ``at`` (UTC µs).
 
     ``rows_since`` counts the rows received since a time. ``log_bytes`` is an estimate for events
-    that are not in the lake yet; they shrink when they get there.
+    that are not in the lake yet; they shrink when they get there. ``replaced_bytes`` are files that
+    loads have replaced, and that earlier snapshots still need.
     """
 
     at: int
     rows_since: Callable[[int], int]
     lake_bytes: int = 0
     log_bytes: int = 0
+    replaced_bytes: int = 0
 
     @property
     def rows(self) -> int:
@@ -38,7 +40,7 @@ class DataUsage:
     @property
     def bytes(self) -> int:
         """All that counts towards ``stored_gb``."""
-        return self.lake_bytes + self.log_bytes
+        return self.lake_bytes + self.log_bytes + self.replaced_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +134,12 @@ def _over_storage(
     if usage.bytes - usage.log_bytes + max(size, 1) <= limit_gb * GB:
         hint = f"Try again in a minute, when the latest events are compressed, or {RAISE_QUOTA}."
         return Refusal(what, hint, MINUTE // SECOND)
+    if usage.lake_bytes + max(size, 1) <= limit_gb * GB:
+        hint = (
+            f"Replaced rows take {_gb(usage.replaced_bytes)} GB until their snapshots expire "
+            f"(lake.snapshots_h). Try again then, or {RAISE_QUOTA}."
+        )
+        return Refusal(what, hint)
     hint = f"Waiting does not help. Remove old rows with keep= on a source, or {RAISE_QUOTA}."
     return Refusal(what, hint)
 

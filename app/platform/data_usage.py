@@ -6,10 +6,11 @@ and all other rows by the lake's snapshots. Snapshots that only copy events from
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import cache, partial
+from itertools import pairwise
 from typing import Any
 
 import orjson
@@ -24,7 +25,7 @@ from tondo.features.offline.lake import MARK, History, Lake
 from tondo.features.sources import DEAD_LETTERS, Source
 from tondo.features.stream.landing import is_landing, landed_offsets
 from tondo.features.stream.log import EventLog
-from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
+from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 TABLE_PROJECT = f"{MARK}project"
 """The summary key for the project that a table of batch predictions counts towards."""
@@ -66,7 +67,7 @@ class UsageMeter:
         now = self._platform.clock.now()
         with self._platform.catalog() as catalog:
             current, former = catalog.resources("Source"), catalog.replaced("Source")
-            logs = _prediction_logs(catalog, project)
+            logs = _prediction_logs(catalog)
         if self._lake is None and self._platform.has_lake:
             self._lake = self._platform.lake()
         sources = _latest([*former, *current], "table", project)
@@ -80,6 +81,7 @@ class UsageMeter:
             rows_since=cache(rows_since),
             lake_bytes=sum(h.snapshots[-1].bytes for h in (*received, *others) if h.snapshots),
             log_bytes=sum(self._log_bytes(source, some, now - DAY) for source, some in partitions),
+            replaced_bytes=sum(map(_replaced_bytes, received)),
         )
 
     def close(self) -> None:
@@ -111,7 +113,11 @@ class UsageMeter:
         return sum(each.bytes_after(landed[each.number], start) for each in partitions)
 
     def _histories(
-        self, project: str, sources: Sequence[Source], logs: set[str], known: Iterable[Resource]
+        self,
+        project: str,
+        sources: Sequence[Source],
+        logs: Mapping[str, str],
+        known: Iterable[Resource],
     ) -> tuple[list[History], list[History]]:
         """The project's tables whose rows count as received, and those that only take space."""
         if (lake := self._lake) is None:
@@ -120,11 +126,11 @@ class UsageMeter:
         of_sources = {r.definition.table for r in known if isinstance(r.definition, Source)}
         received, others = list[History](), list[History]()
         for name in lake.tables():
-            if name in own:
+            if name in own or name.removesuffix(DEAD_LETTERS) in own:
                 received.append(lake.history(name))
-            elif name.removesuffix(DEAD_LETTERS) in own or family_table(name) in logs:
+            elif logs.get(family_table(name)) == project:
                 others.append(lake.history(name))
-            elif name.removesuffix(DEAD_LETTERS) in of_sources or name.startswith(LOG_PREFIX):
+            elif name.removesuffix(DEAD_LETTERS) in of_sources or family_table(name) in logs:
                 continue
             elif lake.describe(name).summary.get(TABLE_PROJECT) == project:
                 received.append(lake.history(name))
@@ -156,9 +162,10 @@ def _latest(resources: Iterable[Resource], field: str, project: str) -> list[Sou
     return [source for owner, source in latest.values() if owner == project]
 
 
-def _prediction_logs(catalog: Catalog, project: str) -> set[str]:
+def _prediction_logs(catalog: Catalog) -> dict[str, str]:
+    """The project of each prediction log, by table."""
     homes = homes_of_logs(catalog.resources("Chain", "ModelFamily"))
-    return {table_name(name) for name, home in homes.items() if home == project}
+    return {table_name(name): home for name, home in homes.items()}
 
 
 def _rows_since(tables: Sequence[History], partitions: Sequence[_Partition], start: int) -> int:
@@ -167,10 +174,22 @@ def _rows_since(tables: Sequence[History], partitions: Sequence[_Partition], sta
 
 
 def _loads(history: History) -> Iterator[tuple[int, int]]:
-    """When a table gained rows that did not come from a log, and how many."""
+    """When a table was given rows that did not come from a log, and how many."""
     before = 0
     for index, snapshot in enumerate(history.snapshots):
         follows_expired = index == 0 and snapshot.at != history.begun
-        if snapshot.rows > before and not (follows_expired or is_landing(snapshot)):
-            yield snapshot.at, snapshot.rows - before
+        added = snapshot.rows - before + snapshot.removed_rows
+        if added > 0 and not (follows_expired or is_landing(snapshot)):
+            yield snapshot.at, added
         before = snapshot.rows
+
+
+def _replaced_bytes(history: History) -> int:
+    """The size of the files that loads have replaced, while the snapshot before them is kept."""
+    return sum(
+        after.removed_bytes
+        for before, after in pairwise(history.snapshots)
+        if after.removed_rows
+        and after.rows + after.removed_rows > before.rows  # keep= only removes
+        and before.until == after.at
+    )

@@ -18,7 +18,6 @@ from tondo.app.platform.data_usage import UsageMeter
 from tondo.features.durations import SECOND
 from tondo.features.offline.ingest import Range, Screen, open_intake
 from tondo.features.offline.known_rows import known_rows
-from tondo.features.offline.lake import Condition, Lake
 from tondo.features.reading.table import TypedRows
 from tondo.features.sources import Source
 
@@ -66,7 +65,7 @@ class StorageQuota:
     def check_ingest(
         self, source: Source, files: Sequence[Path], span: Range | None, again: bool, **reading: Any
     ) -> None:
-        """Refuses files whose new rows do not fit. Those that replace rows in ``span`` are free.
+        """Refuses files whose new and rejected rows do not fit. With ``span``, all rows are new.
 
         ``reading`` has the ``format`` and the ``needed`` columns, as for ``ingest``.
         """
@@ -80,16 +79,9 @@ class StorageQuota:
         with known_rows(lake, intake.source) as known:
             valid = (screen.accept(table, "") for file in intake.todo for table in file.tables())
             new = _size_of(valid if is_whole else map(known.fresh, valid))
-        rows = max(new.rows - (0 if span is None else _rows_within(lake, source, span)), 0)
         rejected = _size_of(screen.dead)
-        if rows or rejected.rows:
-            self.check(Addition(rows, new.bytes * rows // max(new.rows, 1) + rejected.bytes))
-
-
-def _rows_within(lake: Lake, source: Source, span: Range) -> int:
-    time = source.event_time
-    within = [Condition(time, ">=", span[0]), Condition(time, "<", span[1])]
-    return int(lake.scan(source.table, columns=[time], where=within).num_rows)
+        if new.rows or rejected.rows:
+            self.check(Addition(new.rows + rejected.rows, new.bytes + rejected.bytes))
 
 
 def _size_of(tables: Iterable[pa.Table]) -> Addition:

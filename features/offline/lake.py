@@ -27,7 +27,8 @@ class Snapshot:
 
     ``at`` is the time of the commit and ``until`` that of the next one (None for the latest), both
     in UTC µs. ``kind`` is what the commit did: ``append``, ``replace`` or ``compact``.
-    ``digest`` is the one that it was committed with.
+    ``digest`` is the one that it was committed with. A ``replace`` took out ``removed_rows``, and
+    files of ``removed_bytes``, which stay on disk as long as an earlier snapshot needs them.
     """
 
     id: int
@@ -39,6 +40,8 @@ class Snapshot:
     tags: tuple[str, ...] = ()
     until: int | None = None
     digest: str = ""
+    removed_rows: int = 0
+    removed_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +120,8 @@ MARK = "tondo.mark."
 """The prefix of summary keys that are copied into every later snapshot until they are set again."""
 AT, KIND = "tondo.at", "tondo.kind"
 """The summary keys for the time of a commit (UTC µs) and for what it did."""
+REMOVED = "tondo.removed"
+"""The summary key for the number of rows that a ``replace`` took out."""
 PARTITION, OFFSET = "__partition", "__offset"
 """The hidden columns of a source's table: the position of a streamed event in its log."""
 DEFAULT_BUCKETS = 16

@@ -27,7 +27,7 @@ from tondo.app.streaming.event_intake import EventIntake
 from tondo.app.streaming.processors import processors_here
 from tondo.features import Source
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
-from tondo.features.offline.lake import TableSpec
+from tondo.features.offline.lake import Condition, TableSpec
 from tondo.features.testing import ManualClock
 from tondo.serving.errors import OverQuota
 from tondo.serving.web.problem import headers_of, status_of
@@ -248,7 +248,7 @@ def test_a_file_that_does_not_fit_is_refused_whole(
 
 
 def test_rows_that_add_nothing_are_free(shop: Shop) -> None:
-    """The same file again, known rows in another file, and corrections."""
+    """The same file again, and known rows in another file."""
     shop.limit(rows_per_day=6)
     first = shop.file(5)
     shop.ingest("orders", first)
@@ -256,9 +256,39 @@ def test_rows_that_add_nothing_are_free(shop: Shop) -> None:
     longer.write_text(f"{first.read_text()}new,{AT}\n")
     assert shop.ingest("orders", longer)["rows"] == 1
     assert shop.ingest("orders", first)["nothingToDo"]
-    assert shop.ingest("orders", shop.file(6), span=(0, NOW))["replaced"] == 6
-    with pytest.raises(Conflict, match="no room for 1 more"):
-        shop.ingest("orders", shop.file(7), span=(0, NOW))
+
+
+def test_rejected_rows_count(shop: Shop) -> None:
+    """As rejected events do."""
+    shop.limit(rows_per_day=5)
+    first, second = shop.file(3), shop.file(3)
+    for file in (first, second):
+        file.write_text(file.read_text().replace(AT, "", 2))
+    assert shop.ingest("orders", first)["rows"] == 1
+    with pytest.raises(Conflict, match=r"received 3 of 5 rows.* 3 more"):
+        shop.ingest("orders", second)
+
+
+def test_replacing_rows_counts_the_new_rows_and_the_old_files(shop: Shop) -> None:
+    """The bytes are compared with the files on disk."""
+    shop.limit(rows_per_day=10)
+    for rows in (4, 2, 3):
+        shop.ingest("orders", shop.file(rows), span=(0, NOW))
+    on_disk = sum(file.stat().st_size for file in shop.platform.home.root.rglob("*.parquet"))
+    assert shop.used() == (9, on_disk)
+    with pytest.raises(Conflict, match="no room for 2 more"):
+        shop.ingest("orders", shop.file(2), span=(0, NOW))
+    shop.limit(stored_gb=on_disk / 1e9)
+    with pytest.raises(Conflict) as refused:
+        shop.ingest("orders", shop.file(1), span=(0, NOW))
+    assert "until their snapshots expire" in refused.value.hint
+
+
+def test_removing_rows_frees_their_space_at_once(shop: Shop) -> None:
+    """This is what ``keep=`` does, and what a refusal recommends."""
+    shop.ingest("orders", shop.file(4))
+    shop.platform.lake().replace("lake.orders", [Condition("at", "<", NOW)], [])
+    assert shop.used() == (4, 0)
 
 
 def test_deleting_a_source_frees_nothing(shop: Shop) -> None:

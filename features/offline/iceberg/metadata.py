@@ -16,7 +16,16 @@ from pyiceberg.table.metadata import TableMetadata, TableMetadataUtil
 from pyiceberg.table.refs import SnapshotRefType
 from pyiceberg.table.snapshots import Snapshot as IcebergSnapshot
 
-from tondo.features.offline.lake import AT, DIGEST, KIND, History, Past, Snapshot, digests_of
+from tondo.features.offline.lake import (
+    AT,
+    DIGEST,
+    KIND,
+    REMOVED,
+    History,
+    Past,
+    Snapshot,
+    digests_of,
+)
 
 _LONG = {"snapshots": "snapshots", "snapshot-log": "snapshot_log"}
 """The lists that grow with each commit: their names in JSON, and as attributes."""
@@ -139,6 +148,8 @@ def _snapshot(snapshot: IcebergSnapshot, tags: Iterable[str]) -> Snapshot:
         bytes=int(summary.get("total-files-size", 0)),
         tags=tuple(sorted(tags)),
         digest=summary.get(DIGEST, ""),
+        removed_rows=int(summary.get(REMOVED, 0)),
+        removed_bytes=int(summary.get("removed-files-size", 0)),
     )
 
 

@@ -15,7 +15,7 @@ from pyiceberg.table import Transaction
 from pyiceberg.table.snapshots import Operation
 from pyiceberg.table.update.snapshot import _OverwriteFiles
 
-from tondo.features.offline.lake import KIND, Condition, Data, OnStep, others
+from tondo.features.offline.lake import KIND, REMOVED, Condition, Data, OnStep, others
 from tondo.features.offline.upkeep import Compacted, Replaced
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def replaced(
     staged = lake.stage(name, rows())
     if not (old or staged.files):
         return Replaced(None, 0)
-    properties = {**summary, KIND: "replace"}
+    properties = {**summary, KIND: "replace", REMOVED: str(removed)}
     snapshot = lake.commit(name, [staged], digest=digest, summary=properties, instead_of=old)
     return Replaced(snapshot, removed)
 
