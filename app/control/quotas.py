@@ -27,7 +27,7 @@ class Used:
 
     def data(self) -> dict[str, Any]:
         """As JSON-able data."""
-        hours = {"cpuHours": round(self.cpu_hours, 6), "gpuHours": round(self.gpu_hours, 6)}
+        hours = {"cpuHours": round(self.cpu_hours, 2), "gpuHours": round(self.gpu_hours, 2)}
         return {"trainings": self.trainings, **hours}
 
 

@@ -44,11 +44,8 @@ ACCEPTED_CHANGES = {
         "tondo models rebuild": ("status 1: Error: shop.returned:2 has the digest",),
         # New versions had no actor. They now have the one who started their run.
         "tondo audit": tuple(f"answer[{n}].actor was '', and is 'root'" for n in (21, 24, 27)),
-        # Hours were rounded so much that short trainings did not show.
-        "tondo get Quota": ("answer[0].status.used[0].cpuHours was 0.0, and is 0.00",),
     },
     3: {
-        "tondo get Quota": ("answer[0].status.used[0].cpuHours was 0.01, and is 0.00",),
         "tondo audit": (
             *(f"answer[{n}].actor was '', and is 'root'" for n in (41, 44, 47, 50)),
             # With a relative path, a later erasure could not find the backup.

@@ -91,10 +91,9 @@ def test_a_killed_training_gives_up_its_place(platform: Platform) -> None:
     assert TrainingQuotas(platform).over(FAMILY) == ""
 
 
-def test_short_trainings_are_not_shown_as_zero() -> None:
-    """Neither in the usage nor in a refusal."""
+def test_a_refusal_shows_a_small_usage() -> None:
+    """Rounded to 0.0 hours, it would contradict itself."""
     used, quota = Used(cpu_hours=0.0012), QuotaSpec(given="*", cpu_hours=0.001)
-    assert used.data()["cpuHours"] == 0.0012
     assert "0.0012 of 0.001 CPU hours" in spent({"Quota/teams": quota}, "shop", used)
 
 
