@@ -16,10 +16,10 @@ from tondo.app.errors import BadInput, Conflict
 from tondo.app.platform.change_record import on_record
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import TABLE_PROJECT
+from tondo.app.platform.table_owners import check_predictions_table
 from tondo.app.store.large_work import join_with, runner_for
 from tondo.app.store.retrieval import typed_file
 from tondo.app.store.storage_quota import StorageQuota
-from tondo.app.store.table_owners import check_predictions_table
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.outputs import (
     SUFFIXES,

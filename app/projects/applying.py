@@ -20,9 +20,9 @@ from tondo.app.errors import Conflict
 from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.table_owners import check_new_tables
 from tondo.app.projects.loading import check_against_tables, load_path, unique
 from tondo.app.projects.references import unknown_references
-from tondo.app.store.table_owners import check_new_tables
 from tondo.features.library import Library
 from tondo.features.sources import Source
 
