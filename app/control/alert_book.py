@@ -33,7 +33,7 @@ _WORD = re.compile(r"[^\W\d_]+")
 class Noted:
     """An alert on record. Times are in UTC µs.
 
-    ``ended`` is None while it goes on. ``due`` is when to queue it for the receivers, None if there
+    ``ended`` is None while it is open. ``due`` is when to queue it for the receivers, None if there
     is nothing new. ``tries`` counts how often it was queued. Only earlier releases stored a
     ``problem``, for a failed delivery.
     """

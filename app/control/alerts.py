@@ -71,7 +71,7 @@ def failure_of(error: Exception, resource: str = "") -> Unknown:
 
 
 def drift_alerts(monitors: Iterable[Stored]) -> Iterator[Finding]:
-    """What the last conclusive check of each monitor found, and which checks have failed since."""
+    """Alerts from each monitor's last conclusive check, and from checks that failed since."""
     for monitor in monitors:
         resource, detail = monitor.resource, monitor.status.detail
         if text := detail.get("alert"):

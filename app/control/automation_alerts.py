@@ -92,7 +92,7 @@ def _failed_starts(starters: dict[str, Stored]) -> Iterator[_Failure]:
 
 
 def _has_recovered(catalog: Catalog, failure: _Failure) -> bool:
-    """Whether a later run trained the family to the end, whoever started it."""
+    """Whether a later training of the family succeeded, regardless of who started it."""
     return any(
         run.status.phase == UNCHANGED
         or (run.status.phase == SUCCEEDED and run.status.detail.get("version"))

@@ -19,7 +19,7 @@ DataQuotas = Mapping[str, QuotaSpec]
 
 @dataclass(frozen=True, slots=True)
 class DataUsage:
-    """What a project had received and stored at the time ``at`` (UTC µs).
+    """A project's data usage at the time ``at`` (UTC µs).
 
     ``rows_since`` counts the rows received since a time. ``log_bytes`` is an estimate for events
     that are not in the lake yet; they shrink when they get there. ``replaced_bytes`` are files that

@@ -20,7 +20,7 @@ from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.front_door.report import Report
 
 Read = Mapping[str, Mapping[str, Sequence[int]]]
-"""What each replica or front door has counted since its start, by model: answered, failed, late."""
+"""Cumulative answered, failed and late requests, by replica or front door and then by model."""
 _Row = tuple[int, str, int, int, int]
 """Time, model, and answered, failed and late requests."""
 SPAN = 5 * MINUTE

@@ -14,7 +14,7 @@ CATALOG, FRONT_DOOR, DISK = "Platform/catalog", "Platform/front-door", "Platform
 SERVICES = "Platform/services"
 """What alerts call the parts that are no resources."""
 CHECKS = "Platform/checks"
-"""What alerts call the control loop's own checks."""
+"""The resource name in alerts about the control loop's checks."""
 PARTS = (ONLINE_STORE, PREDICTORS, CATALOG, FRONT_DOOR, DISK, SERVICES, CHECKS)
 KINDS = get_args(OutageKind)
 _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
