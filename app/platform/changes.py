@@ -23,7 +23,8 @@ FORMAT = 2
 
 _SECRETS = (
     (re.compile(r"tondo_[\w-]{40,}|eyJ[\w-]{8,}\.[\w.-]*", re.ASCII), "***"),  # keys and JWTs
-    (re.compile(r"://[^\s/]*@"), "://***@"),
+    # Azure writes its container where other URLs have a user, and erasures find backups by it.
+    (re.compile(r"(?<!abfss)://[^\s/]*@"), "://***@"),
     (re.compile(r"(?i)(password|secret|token|signature|api_?key)=[^\s,&]+"), r"\1=***"),
 )
 _URL_PATH = re.compile(r"(https?://[^\s/?]+)[/?]\S+")

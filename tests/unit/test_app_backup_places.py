@@ -1,0 +1,20 @@
+"""Erasures find backups by the places in the audit log."""
+
+from __future__ import annotations
+
+import pytest
+
+from tondo.app.backup.restoring import backup_places
+from tondo.app.platform.change_record import PLATFORM, put_on_record
+from tondo.app.platform.compose import open_platform
+
+
+@pytest.mark.parametrize(
+    "place",
+    ["/mnt/a@b", "s3://bucket/a@b", "gs://bucket", "abfss://files@shop.dfs.core.windows.net/ml"],
+)
+def test_the_place_of_a_backup_is_not_masked_as_a_secret(place: str) -> None:
+    """Azure writes its container where other URLs have a user and password."""
+    platform = open_platform()
+    put_on_record(platform, PLATFORM, "backup", "back up", place)
+    assert backup_places(platform) == [place]
