@@ -27,7 +27,7 @@ from tondo.features.request_caller import CALLER
 from tondo.training import custom_model
 from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
-from tondo.training.package.own_code.runtime import OwnCodeRuntime
+from tondo.training.package.own_code.runtime import OwnCodeRuntime, _Call
 from tondo.training.package.samples import rows_of
 from tondo.training.run import RunResult
 
@@ -247,6 +247,28 @@ def test_a_check_does_not_count_the_wait_for_other_requests(
         assert is_busy.wait(60)
         clients.submit(runtime.predict, row(8))
         assert runtime.check(row(1)) == 1
+
+
+def test_queued_requests_are_answered_before_the_process_ends(
+    runtime: OwnCodeRuntime, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A request that shared a batch with the order to close used to wait until its deadline."""
+    predict, is_busy, is_closed = runtime._desk.process.predict, Event(), Event()
+
+    def held_predict(matrix: Any) -> Any:
+        is_busy.set()
+        assert is_closed.wait(60)
+        return predict(matrix)
+
+    monkeypatch.setattr(runtime._desk.process, "predict", held_predict)
+    runtime._desk._batch_seconds = 1e6
+    first, second = (_Call(row(late), 0, ENDLESS) for late in (0, 9))
+    runtime._desk.put(first)
+    assert is_busy.wait(60)
+    runtime._desk.put(second)
+    runtime.close()
+    is_closed.set()
+    assert second.scores.result(20)[0] == pytest.approx(0.45)
 
 
 def test_nothing_outlives_the_model(made: RunResult) -> None:

@@ -191,6 +191,9 @@ class _Desk:
         calls, rows = list[_Call](), 0
         while not calls or (rows + 1 <= self._most_rows and not self._calls.empty()):
             call = self._calls.get()
+            if call is None and calls:
+                self.close()  # again, so that it takes effect once these calls are answered
+                break
             if call is None:
                 raise _Closed
             if call.scores.set_running_or_notify_cancel():
