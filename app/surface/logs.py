@@ -25,10 +25,11 @@ def logs(
 
     Members of a project get the lines about its models, feature services and streams.
     """
-    from tondo.app.platform.settings import elsewhere
+    from tondo.app.surface.python_api import Store
 
-    rows = here().logs(request, since)
-    if elsewhere() is None and platform().cluster() is None:
+    installation = here()
+    rows = installation.logs(request, since)
+    if isinstance(installation, Store) and platform().cluster() is None:
         note("The platform is down, so the logs of its processes were not read.")
     columns = {
         "TIME": lambda row: brief(row["at"]),
