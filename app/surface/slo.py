@@ -30,7 +30,7 @@ def slo(
         "LATE": lambda row: _share(row["month"]["lateShare"]),
         "STALE": lambda row: [each["source"] for each in row["freshness"] if each["stale"]] or None,
     }
-    if any(row["month"]["downSeconds"] for row in rows):
+    if _has_downtime(rows):
         columns["DOWNTIME"] = lambda row: _seconds(row["month"]["downSeconds"])
         columns["ESTIMATED FAILURES"] = lambda row: row["month"]["estimated"]
     show_list(rows, columns, output, none="no deployments yet")
@@ -41,17 +41,22 @@ def slo(
 
 def _notes(rows: Sequence[Row]) -> Iterator[str]:
     """Explains the figures that were not measured."""
-    if any(row["month"]["downSeconds"] for row in rows):
+    if _has_downtime(rows):
         yield (
             "Requests cannot be counted while the front door is down. The figures include failures "
             "estimated from each model's request rate before the downtime."
         )
-    if unobserved := max((row["month"]["unobservedSeconds"] for row in rows), default=0):
+    if unobserved := max((row["month"].get("unobservedSeconds", 0) for row in rows), default=0):
         yield f"No requests have been counted for {_seconds(unobserved)}. Run: tondo status"
 
 
+def _has_downtime(rows: Sequence[Row]) -> bool:
+    """Servers of earlier releases report neither downtime nor unobserved time."""
+    return any(row["month"].get("downSeconds") for row in rows)
+
+
 def _availability(period: Row) -> str | None:
-    return "unknown" if period["unobservedSeconds"] else _share(period["availability"])
+    return "unknown" if period.get("unobservedSeconds") else _share(period["availability"])
 
 
 def _seconds(seconds: float) -> str | None:
