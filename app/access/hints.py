@@ -11,13 +11,17 @@ _COMMANDS = {
     Role.OPERATOR: (
         "up|down|restart|backup|restore|transfer|mlflow|alerts test|audit verify|metrics export"
         "|features (?:erase|snapshot)|lake (?:maintain|publish)|models prune"
-        "|llm (?:init|start|stop|keys (?:create|revoke))"
+        "|llm (?:init|start|stop|keys (?:create|revoke))|monitor check \\S+ --act"
     ),
     Role.OWNER: (
         "keys|llm keys|alerts silence|models promote|experiment (?:adapt|decide)"
         "|rollout (?:pause|resume|promote|abort|undo)|train \\S+ --promote"
+        "|(?:delete|undo) (?:Chain|Deployment|Experiment|Project|Rule|Schedule)"
     ),
-    Role.DEVELOPER: "apply|undo|delete|train|tune|features (?:ingest|materialize)",
+    Role.DEVELOPER: (
+        "apply|undo|delete|train|tune|runs cancel|features (?:ingest|materialize)"
+        "|models (?:compress|import|label|rebuild)"
+    ),
 }
 """The commands that need more than a viewer, the highest role first."""
 _PATTERNS = {role: re.compile(rf"\btondo (?:{names})\b") for role, names in _COMMANDS.items()}

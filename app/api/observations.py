@@ -38,7 +38,7 @@ def metrics(request: Request, platform: Installed, who: Caller) -> Data:
             {"labels": line.labels, "points": [(written(at), value) for at, value in line.points]}
             for line in lines
         ]
-        for name, lines in own_lines(recent, platform, who).items()
+        for name, lines in own_lines(recent, platform, who, recent.names).items()
     }
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.api.recent_metrics import Line, RecentMetrics
 from tondo.app.control.ownership import projects_by_subject
@@ -10,16 +12,16 @@ from tondo.app.platform.compose import Platform
 
 
 def own_lines(
-    recent: RecentMetrics, platform: Platform, who: Identity, by: int = 0
+    recent: RecentMetrics, platform: Platform, who: Identity, metrics: Collection[str], by: int = 0
 ) -> dict[str, list[Line]]:
-    """The lines of each metric that the caller may see; see ``RecentMetrics.lines`` for ``by``.
+    """The lines of these metrics that the caller may see; see ``RecentMetrics.lines`` for ``by``.
 
     Members get their streams and their gateway costs. The other metrics add up all projects, so
     they need a role in all of them.
     """
     now = platform.clock.now()
     if who.may(Role.VIEWER, EVERYWHERE):
-        return {name: recent.lines(name, now, by) for name in recent.names}
+        return {name: recent.lines(name, now, by) for name in metrics}
     with platform.catalog() as catalog:
         projects = projects_by_subject(catalog.resources("Source"))
 
@@ -33,5 +35,5 @@ def own_lines(
     return {
         name: [line for line in recent.lines(name, now) if is_visible(names[0], line.labels[0])]
         for name, names in labels.items()
-        if names and names[0] in ("project", "stream")
+        if name in metrics and names and names[0] in ("project", "stream")
     }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
@@ -14,6 +14,7 @@ from tondo.app.operations.permissions import of_caller
 from tondo.app.operations.reach import Reach
 from tondo.app.operations.subjects import families_in
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.data_usage import TABLE_PROJECT
 from tondo.app.store.prediction_table import family_table
 from tondo.app.store.retrieval import find_set
 from tondo.features.offline.training_set import TrainingSet, training_sets
@@ -37,9 +38,24 @@ def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
     for name, project in homes_of_logs(resources).items():
         logs[table_name(name)].append(who.may(Role.VIEWER, project))
     own_logs = {table for table, are_visible in logs.items() if all(are_visible)}
-    return lambda table: (
-        table.removesuffix(DEAD_LETTERS) in tables or family_table(table) in own_logs
-    )
+    lake = platform.lake() if platform.has_lake else None
+    others = set(() if lake is None else lake.tables()) - _declared_tables(resources)
+
+    def is_visible(table: str) -> bool:
+        if table.removesuffix(DEAD_LETTERS) in tables or family_table(table) in own_logs:
+            return True
+        if lake is None or table not in others or family_table(table) in logs:
+            return False
+        writer = lake.describe(table).summary.get(TABLE_PROJECT, "")  # of batch predictions
+        return bool(writer) and who.may(Role.VIEWER, writer)
+
+    return is_visible
+
+
+def _declared_tables(resources: Iterable[Resource]) -> set[str]:
+    """The tables of all sources, and those of their dead letters."""
+    tables = (each.spec["definition"]["table"] for each in resources if each.kind == "Source")
+    return {table + suffix for table in tables for suffix in ("", DEAD_LETTERS)}
 
 
 def mark_set(platform: Platform, who: Identity, id: str) -> None:

@@ -19,7 +19,9 @@ from tests.unit.test_gateway_spending import spent
 from tondo.app.access.hints import ASK_OPERATOR, hint_for, role_needed
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import GROUPS
+from tondo.app.api.own_metrics import own_lines
 from tondo.app.control.catalog import Delete, Put
+from tondo.app.control.kinds import KINDS
 from tondo.app.control.resources import make
 from tondo.app.gateway.home import LlmHome
 from tondo.app.lifecycle import logs
@@ -27,8 +29,10 @@ from tondo.app.lifecycle.status import Row
 from tondo.app.operations import data
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.own_status import findings, own_rows
+from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import SUBJECTS
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.data_usage import TABLE_PROJECT
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import NotFound
@@ -159,6 +163,18 @@ def test_tables_are_those_of_the_own_project(teams: TwoProjects) -> None:
         assert (answer.status_code, answer.json()["detail"]) == (404, f"table {name!r} not found")
 
 
+def test_a_project_sees_its_tables_of_batch_predictions(teams: TwoProjects) -> None:
+    """They count towards its quota, although no source declares them."""
+    lake, rows = teams.platform.lake(), pa.table({"a": [1]})
+    for project in ("shop", "garden"):
+        create_table(lake, f"lake.scores_{project}", rows)
+        lake.append(f"lake.scores_{project}", rows, summary={TABLE_PROJECT: project})
+    assert [row["table"] for row in teams.get(SHOP, "/tables")] == ["lake.scores_shop"]
+    assert teams.get(SHOP, "/tables/lake.scores_shop/history")
+    for name in ("lake.scores_garden", "lake.scores_none"):
+        assert teams.ask(SHOP, f"/tables/{name}/history").status_code == 404
+
+
 def test_a_training_set_belongs_to_its_maker(
     teams: TwoProjects, tondo: Tondo, tmp_path: Path
 ) -> None:
@@ -240,3 +256,32 @@ def test_a_hint_says_whom_to_ask(role: Role, hint: str, adapted: str) -> None:
     """An operator always gets the hint as it is."""
     assert hint_for(Identity("ann", {"shop": role}), hint, "shop") == adapted
     assert hint_for(Identity("root", {"*": Role.OPERATOR}), hint) == hint
+
+
+@pytest.mark.parametrize("kind", sorted({*KINDS} - {"Quota"}))
+def test_a_hint_to_delete_needs_the_role_that_the_api_checks(kind: str) -> None:
+    """A developer is told to ask an owner before the API refuses them."""
+    for verb in ("delete", "undo"):
+        assert role_needed(f"Run: tondo {verb} {kind}/a") is role_for(kind)
+
+
+@pytest.mark.parametrize(
+    ("command", "role"),
+    [
+        ("runs cancel a", Role.DEVELOPER),
+        ("models compress a:1 --register", Role.DEVELOPER),
+        ("models rebuild a:1", Role.DEVELOPER),
+        ("monitor check a", Role.VIEWER),
+        ("monitor check a --act", Role.OPERATOR),
+    ],
+)
+def test_other_commands_in_hints_have_their_role(command: str, role: Role) -> None:
+    """Viewers are not sent to a command that changes something."""
+    assert role_needed(f"Run: tondo {command}") is role
+
+
+def test_a_chart_group_reads_only_its_metrics(teams: TwoProjects) -> None:
+    """The page of metrics would otherwise compute all of them once for each group."""
+    recent, lag = teams.client.app.state.metrics, "tondo_stream_lag_seconds"
+    for roles in ({"*": Role.VIEWER}, {"shop": Role.VIEWER}):
+        assert [*own_lines(recent, teams.platform, Identity("ann", roles), [lag])] == [lag]

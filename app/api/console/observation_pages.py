@@ -123,9 +123,9 @@ def charts_of(request: Request, platform: Platform, group: str, who: Identity) -
     """The charts of a group of metrics."""
     recent: RecentMetrics = request.app.state.metrics
     by = 1 if group == _LLM else 0  # one slow provider must not hide among the others
-    lines = own_lines(recent, platform, who, by)
-    known = {name: about for name, about in known_metrics()[group].items() if name in lines}
-    return list(panels(known, lines))
+    metrics = known_metrics()[group]
+    lines = own_lines(recent, platform, who, metrics, by)
+    return list(panels({name: metrics[name] for name in metrics if name in lines}, lines))
 
 
 def _together(stream: Data) -> Data:
