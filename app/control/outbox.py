@@ -10,6 +10,7 @@ from typing import Any
 
 import orjson
 
+from tondo.app.control.retries import backoff
 from tondo.app.control.small_database import transaction
 from tondo.features.durations import MINUTE, SECOND
 
@@ -87,7 +88,7 @@ class Outbox:
 
     def record(self, message: Message, problem: str, now: int, *, retry: bool) -> None:
         """Records an attempt. Each retry waits twice as long as the one before."""
-        wait = min(_FIRST_RETRY * 2 ** min(message.tries, 20), _LONGEST_WAIT)
+        wait = backoff(message.tries, _FIRST_RETRY, _LONGEST_WAIT)
         with transaction(self.path, _SCHEMA) as db:
             db.execute(
                 "UPDATE messages SET due = ?, tries = tries + 1, problem = ? WHERE id = ?",
