@@ -12,6 +12,7 @@ _COMMANDS = {
         "up|down|restart|backup|restore|transfer|mlflow|alerts test|audit verify|metrics export"
         "|features (?:erase|snapshot)|lake (?:maintain|publish)|models prune"
         "|llm (?:init|start|stop|keys (?:create|revoke))|monitor check \\S+ --act"
+        "|(?:delete|undo) (?:Quota|Run)"
     ),
     Role.OWNER: (
         "keys|llm keys|alerts silence|models promote|experiment (?:adapt|decide)"
