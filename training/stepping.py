@@ -168,8 +168,8 @@ def _checked(name: str, function: Callable[..., Any], output: Any) -> Any:
     if output is not None:
         return output
     code = getattr(function, "__code__", None)
-    place = f"{code.co_filename}:{code.co_firstlineno}: " if code else ""
+    location = f"{code.co_filename}:{code.co_firstlineno}: " if code else ""
     raise TrainingError(
-        f"{place}the {name} step returned None instead of {_OUTPUTS[name]}",
+        f"{location}the {name} step returned None instead of {_OUTPUTS[name]}",
         f"Return {_OUTPUTS[name]}, as tondo.training.steps.{name} does.",
     )

@@ -8,7 +8,7 @@ from typing import Annotated
 from fastapi import Query, Request
 
 from tondo.app.access.roles import Role
-from tondo.app.api.own_metrics import own_lines
+from tondo.app.api.project_metrics import visible_lines
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.erasure.proof import proofs, redacted
@@ -38,7 +38,7 @@ def metrics(request: Request, platform: Installed, who: Caller) -> Data:
             {"labels": line.labels, "points": [(written(at), value) for at, value in line.points]}
             for line in lines
         ]
-        for name, lines in own_lines(recent, platform, who, recent.names).items()
+        for name, lines in visible_lines(recent, platform, who, recent.names).items()
     }
 
 

@@ -36,14 +36,14 @@ def erase_in_backups(platform: Platform, erase: Erase, report: Report) -> list[D
 
     A backup is replaced only when its new copy is complete.
     """
-    made = backup_places(platform)
+    locations = backup_places(platform)
     return [
         row
-        for place in made
+        for place in locations
         for row in (
             _on_storage(platform, place.rstrip("/"), erase, report)
             if is_stored(place)
-            else _in_folder(place, made, erase, report)
+            else _in_folder(place, locations, erase, report)
         )
     ]
 
@@ -53,14 +53,16 @@ def has_leftovers(row: Data) -> bool:
     return bool(row["left"]) and row["left"] != _AWAY
 
 
-def _in_folder(place: str, made: Collection[str], erase: Erase, report: Report) -> Iterator[Data]:
+def _in_folder(
+    place: str, locations: Collection[str], erase: Erase, report: Report
+) -> Iterator[Data]:
     folder = on_disk(place).absolute()
     if not folder.is_dir():
         yield {"backup": place, "rows": None, "left": _AWAY}
         return
     if (folder / RECORD).is_file():  # a restore names a single backup
         folder = folder.parent
-    if str(folder) != place and str(folder) in made:
+    if str(folder) != place and str(folder) in locations:
         return
     if not on_disk(place).is_absolute():
         # Earlier releases recorded it like this. From here, it may be another installation's.

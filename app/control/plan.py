@@ -123,12 +123,12 @@ def plan(
         resource = stored.resource
         changes.append(Change(DELETE, resource.kind, resource.name, resource.fingerprint))
         writes.append(Delete(resource.kind, resource.name, stored.version))
-    own = [r for r in after if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)]
+    visible = [r for r in after if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)]
     written = [write.resource for write in writes if isinstance(write, Put)]
     warnings = (
         *consequences.warnings(new),
         *unstaged(after, new),
-        *over(own),
+        *over(visible),
         *_shared_storage(written, [each for each in after if each.address not in hidden]),
     )
     return Plan(tuple(changes), tuple(writes), warnings)

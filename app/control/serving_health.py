@@ -21,8 +21,8 @@ class Health(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Signs:
-    """What is known of the platform right now.
+class HealthSignals:
+    """The current signals from which the health of deployments is derived.
 
     ``unobserved`` is for how long (µs) no requests have been counted, if that is unusual.
     ``last_minute`` has the requests by model, and ``alerts`` the text of open ones by resource.
@@ -63,7 +63,7 @@ def with_unhealthy(needed: Sequence[Data], levels: Iterable[Data]) -> list[Data]
     readers who would otherwise see nothing of it.
     """
     named = {(row["kind"], row["name"]) for row in needed}
-    more: dict[tuple[str, str], Data] = {}
+    extra: dict[tuple[str, str], Data] = {}
     for row in levels:
         kind, name = row.get("kind", "Deployment"), row["deployment"]
         state = row.get("state", "ok")  # servers of earlier releases send neither
@@ -75,6 +75,6 @@ def with_unhealthy(needed: Sequence[Data], levels: Iterable[Data]) -> list[Data]
             continue
         else:
             kind, name, hint = "Platform", "serving", "Run: tondo status"
-        about = {"text": row["problem"], "hint": hint, "since": None}
-        more.setdefault((kind, name), {"kind": kind, "name": name, **about})
-    return [*needed, *more.values()]
+        details = {"text": row["problem"], "hint": hint, "since": None}
+        extra.setdefault((kind, name), {"kind": kind, "name": name, **details})
+    return [*needed, *extra.values()]

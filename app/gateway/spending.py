@@ -58,13 +58,15 @@ def accounts_of(
     totals = _spending(platform).totals(["key", "project"], month)
     keys |= {(total["key"], total["project"]) for total in totals}
     # If a key's name was used in two projects this month, its account has the spending of both.
-    own_keys = {key for key, _ in keys} - {key for key, project in keys if project not in projects}
+    visible_keys = {key for key, _ in keys} - {
+        key for key, project in keys if project not in projects
+    }
 
-    def is_own(account: str) -> bool:
+    def is_visible(account: str) -> bool:
         kind, _, name = account.partition(" ")
-        return name in own_keys if kind == "key" else name.partition("/")[0] in projects
+        return name in visible_keys if kind == "key" else name.partition("/")[0] in projects
 
-    return [row for row in accounts(platform, unlimited) if is_own(row["account"])]
+    return [row for row in accounts(platform, unlimited) if is_visible(row["account"])]
 
 
 def spending(

@@ -66,10 +66,10 @@ def stale_alerts(platform: Platform) -> Iterator[Finding]:
             yield failure_of(error, address)
             continue
         # The owner of a shared source may have no access to the project that reads it.
-        is_own = project == owners.get(source.name)
-        whose = project if is_own else "a project that reads it"
-        text = f"no events for more than {duration(allowed)} (freshness SLO of {whose})"
-        command = f"slo {project}".strip() if is_own else f"describe {address}"
+        is_same_project = project == owners.get(source.name)
+        reader = project if is_same_project else "a project that reads it"
+        text = f"no events for more than {duration(allowed)} (freshness SLO of {reader})"
+        command = f"slo {project}".strip() if is_same_project else f"describe {address}"
         yield Alert(address, "stale", text, f"Run: tondo {command}")
 
 

@@ -39,24 +39,24 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Da
     lines, silent = ([], []) if cluster is None else logged(cluster, request, since / SECOND)
     # The predictions of a request are shown however old they are.
     access = LogAccess(platform, who, 0 if request else since)
-    lines = [line for line in lines if _is_about(line, request) and access.allows_line(line)]
-    unread = [_unread(node, platform.clock.now()) for node in silent]
-    rows = [(line["time"], _of_line(line)) for line in (*lines, *unread)]
+    lines = [line for line in lines if _has_request_id(line, request) and access.allows_line(line)]
+    warnings = [_missing_node_warning(node, platform.clock.now()) for node in silent]
+    rows = [(line["time"], _of_line(line)) for line in (*lines, *warnings)]
     if request:
         rows += _predictions(platform, request, access)
     return [row for _, row in sorted(rows, key=itemgetter(0))]
 
 
-def _is_about(line: Mapping[str, Any], request: str) -> bool:
+def _has_request_id(line: Mapping[str, Any], request: str) -> bool:
     """Whether a line has this request id, and does not just contain its text."""
     return not request or line.get("request_id") == request
 
 
-def _unread(node: str, now: int) -> Data:
-    """A line that says that the answer is incomplete."""
+def _missing_node_warning(node: str, now: int) -> Data:
+    """A warning that the log lines of a node are missing."""
     message = "this node did not answer, so its log lines are missing"
-    about = {"level": "WARNING", "logger": "tondo.logs", "message": message, "node": node}
-    return {"time": now / SECOND, **about}
+    fields = {"level": "WARNING", "logger": "tondo.logs", "message": message, "node": node}
+    return {"time": now / SECOND, **fields}
 
 
 def _of_line(line: Mapping[str, Any]) -> Data:
@@ -118,8 +118,8 @@ def logged(cluster: Cluster, text: str, since: float) -> tuple[list[Data], list[
 
     read = ray.remote(num_cpus=0, max_retries=0, name="logs")(_here)
     nodes = [node for node in ray.nodes() if node["Alive"]]
-    places = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
-    calls = [read.options(scheduling_strategy=place).remote(text, since) for place in places]
+    strategies = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
+    calls = [read.options(scheduling_strategy=each).remote(text, since) for each in strategies]
     answered, _ = ray.wait(calls, num_returns=len(calls), timeout=_SECONDS)
     lines, silent = list[Data](), list[str]()
     for node, call in zip(nodes, calls, strict=True):

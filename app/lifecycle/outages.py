@@ -110,7 +110,7 @@ class Outages:
 
     def _streams(self) -> Mapping[str, str | Unknown]:
         """Why streams stand still, by the name of the stream."""
-        names, running = self._wanted_workers(), frozenset(running_workers())
+        names, running = self._desired_workers(), frozenset(running_workers())
         health, now = worker_health(running.intersection(names)), self.platform.clock.now()
         # A worker that was stopped, as for a move to another node, starts anew.
         self._answered = (self._answered & running) | health.keys()
@@ -126,7 +126,7 @@ class Outages:
             streams[name.split(":")[2]] = f"{name}: {why.splitlines()[0]}"
         return streams
 
-    def _wanted_workers(self) -> list[str]:
+    def _desired_workers(self) -> list[str]:
         """The names of all stream workers that should run, read again only after a change."""
         with self.platform.catalog() as catalog:
             revision = catalog.revision()

@@ -16,7 +16,7 @@ from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.policies import projects_in, served_models, services_of
 from tondo.app.control.resources import Resource
 from tondo.app.control.service_levels import RECENT, WINDOW, Counts, Period, spent
-from tondo.app.control.serving_health import Health, Signs
+from tondo.app.control.serving_health import Health, HealthSignals
 from tondo.app.control.specs import ProjectSpec
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.monitoring.freshness import Freshness, freshness_of
@@ -86,25 +86,25 @@ def measured(platform: Platform, project: str = "") -> list[ModelLevels]:
         if project in ("", each.project):
             promised, since = projects[each.project], created.get(each.address, 0)
             month, hour = (observed.period(model, length, since) for length in (WINDOW, RECENT))
-            health = observed.signs.health(model, each.address, promised.slo.availability)
+            health = observed.signals.health(model, each.address, promised.slo.availability)
             levels.append(ModelLevels(model, each, promised, month, hour, health))
     return levels
 
 
 def unhealthy(platform: Platform, deployments: Iterable[Resource]) -> dict[str, Health]:
-    """Those of some deployments that do not serve their clients well, by name."""
+    """The health of each of these deployments that is not ok, by name."""
     with platform.catalog() as catalog:
         projects = projects_in(catalog.resources("Project"))
-    signs = _Observed(platform).signs
+    signals = _Observed(platform).signals
     health = {}
     for each in deployments:
         model, promised = each.spec.get("model") or each.spec["family"], projects[each.project].slo
-        health[each.name] = signs.health(model, each.address, promised.availability)
+        health[each.name] = signals.health(model, each.address, promised.availability)
     return {name: each for name, each in health.items() if each.state != "ok"}
 
 
 class _Observed:
-    """What the ledger has, and what became of the time since its last entry."""
+    """The counts in the ledger, plus any downtime or unobserved time since its last entry."""
 
     def __init__(self, platform: Platform) -> None:
         self._now = now = platform.clock.now()
@@ -121,7 +121,7 @@ class _Observed:
             self.downtime.append(self._ongoing)
         self._downtime_since = cache(lambda at: sum(each.length(at) for each in self.downtime))
         alerts, _ = AlertBook(platform.home.alerts).read(now)
-        self.signs = Signs(
+        self.signals = HealthSignals(
             is_running=is_running,
             has_door=not any(
                 end == coverage.until and share == 1 for _, end, share in self.downtime

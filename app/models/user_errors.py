@@ -48,12 +48,12 @@ def user_errors(*projects: Path) -> Iterator[None]:
 
 def _located(error: BaseException, project: Path) -> TondoError | None:
     if not isinstance(error, TondoError):
-        place = _location(error, project)
+        location = _location(error, project)
         hint = install_hint(error) or _HINT
-        return TrainingError(f"{place}: {_summary(error)}", hint) if place else None
+        return TrainingError(f"{location}: {_summary(error)}", hint) if location else None
     what = error.what.replace(f"{project}{os.sep}", "")
-    if not _LOCATED.match(what) and (place := _location(error, project)):
-        what = f"{place}: {what}"
+    if not _LOCATED.match(what) and (location := _location(error, project)):
+        what = f"{location}: {what}"
     return None if what == error.what else type(error)(what, error.hint)
 
 

@@ -15,8 +15,8 @@ from tondo.app.control.resources import DEFINITIONS, of_definition
 from tondo.app.errors import BadInput, NotFound, Usage, usage
 from tondo.app.monitoring import served_check
 from tondo.app.operations.declaring import Advance, NewFile, Scope, operation, sent_file
-from tondo.app.operations.own_data import mark_set, own_set
 from tondo.app.operations.permissions import Data, hidden_as, of_caller, refuse_without, seen
+from tondo.app.operations.project_data import mark_set, visible_set
 from tondo.app.operations.reach import Reach
 from tondo.app.operations.resources import wanted_resources
 from tondo.app.platform.compose import Platform
@@ -219,7 +219,7 @@ def create_set(platform: Platform, who: Identity, request: NewSet, advance: Adva
 @operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
 def rebuild_set(platform: Platform, who: Identity, id: str, advance: Advance, out: NewFile) -> Data:
     """Rebuilds a training set and compares it with the original."""
-    id = own_set(platform, who, id).id
+    id = visible_set(platform, who, id).id
     return retrieval.rebuild_set(platform, id, Path(out) if out else None, advance)
 
 

@@ -9,8 +9,8 @@ from tondo.app.lifecycle.logs import logs
 from tondo.app.lifecycle.next_step import next_command
 from tondo.app.lifecycle.status import status as processes
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.own_status import findings, own_rows
 from tondo.app.operations.permissions import Data
+from tondo.app.operations.project_status import findings, visible_rows
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration
 
@@ -18,7 +18,7 @@ from tondo.app.times import read_duration
 @operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)
 def status(platform: Platform, who: Identity) -> list[Data]:
     """What should run, what runs, and why they differ; members get their projects' part."""
-    return [row.data() for row in own_rows(platform, who, processes(platform))]
+    return [row.data() for row in visible_rows(platform, who, processes(platform))]
 
 
 @operation("GET", "/findings", Role.VIEWER, Scope.CHOSEN)
@@ -28,7 +28,7 @@ def doctor(platform: Platform, who: Identity) -> list[Data]:
         return [finding.data() for finding in examine(platform)]
     from tondo.app.operations.overview import needed  # loads much that the status does not need
 
-    rows = own_rows(platform, who, processes(platform))
+    rows = visible_rows(platform, who, processes(platform))
     return [finding.data() for finding in findings(rows, needed(platform, who))]
 
 

@@ -60,10 +60,10 @@ def check_patterns(platform: Platform, project: str, only: Sequence[str]) -> Non
     """
     with platform.catalog() as catalog:
         resources = catalog.resources(*SERVED_KINDS, "ModelFamily")
-    own = [each for each in resources if each.project == project]
+    in_project = [each for each in resources if each.project == project]
     # A model can get its key before it is deployed.
-    families = (f"models/{each.name}" for each in own if each.kind == "ModelFamily")
-    subjects = {*projects_by_subject(own), *families}
+    families = (f"models/{each.name}" for each in in_project if each.kind == "ModelFamily")
+    subjects = {*projects_by_subject(in_project), *families}
     for pattern in only:
         kind = pattern.partition("/")[0]
         if kind in KINDS and not any(matches_in(project, each, (pattern,)) for each in subjects):

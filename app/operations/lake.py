@@ -12,8 +12,8 @@ from tondo.app.control.names import TABLE
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.operations.data import Definitions, library_for
 from tondo.app.operations.declaring import Advance, Scope, operation
-from tondo.app.operations.own_data import own_set, own_sets, table_filter
 from tondo.app.operations.permissions import Data, of_caller
+from tondo.app.operations.project_data import table_filter, visible_set, visible_sets
 from tondo.app.operations.subjects import SLASH
 from tondo.app.platform.compose import Platform
 from tondo.app.store import lake, retrieval
@@ -69,10 +69,10 @@ def publish(platform: Platform, advance: Advance) -> list[Data]:
 @operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)
 def list_sets(platform: Platform, who: Identity) -> list[Data]:
     """The training sets of the caller's projects, the newest first."""
-    return [retrieval.set_data(each) for each in own_sets(platform, who)]
+    return [retrieval.set_data(each) for each in visible_sets(platform, who)]
 
 
 @operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN)
 def show_set(platform: Platform, who: Identity, id: str) -> Data:
     """What a training set was made from, and where it is; the first characters of its id do."""
-    return retrieval.set_data(own_set(platform, who, id))
+    return retrieval.set_data(visible_set(platform, who, id))

@@ -89,10 +89,10 @@ class Reach:
             logs = {home for family, home in self._logs.items() if table_name(family) in names}
             return logs or {EVERYWHERE}
         source_table = table.removesuffix(DEAD_LETTERS)
-        place = f"table {source_table}"
-        homes = set(self._tables[place])
+        storage = f"table {source_table}"
+        homes = set(self._tables[storage])
         if source_table in self.tables:
-            homes.add(self._last_owner.get(place, EVERYWHERE))
+            homes.add(self._last_owner.get(storage, EVERYWHERE))
         return homes or {EVERYWHERE}
 
     def _acted_on(self, resource: Resource) -> Iterator[Need]:

@@ -23,8 +23,8 @@ from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.models.runs import document
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.own_quotas import limited_projects
 from tondo.app.operations.permissions import Data, refuse_without, visible, without_names
+from tondo.app.operations.project_quotas import limited_projects
 from tondo.app.operations.reach import Reach, role_for
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.client import control, whoami

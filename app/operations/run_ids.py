@@ -8,7 +8,7 @@ from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.compose import Platform
 
 
-def own_run_id(platform: Platform, who: Identity, family: str, requested: str) -> str:
+def allocate_run_id(platform: Platform, who: Identity, family: str, requested: str) -> str:
     """The id for a new run of a family; "" stays "". Raises Conflict if it is in use.
 
     An id gets the family as a prefix if another project has it, or if it looks like an id of

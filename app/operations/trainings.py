@@ -21,7 +21,7 @@ from tondo.app.models.request import Search as SearchPlan
 from tondo.app.models.training_quota import refuse_over_quota
 from tondo.app.operations.declaring import Advance, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
-from tondo.app.operations.run_ids import own_run_id
+from tondo.app.operations.run_ids import allocate_run_id
 from tondo.app.operations.sent_code import project_in, refuse_code
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.compose import Platform
@@ -93,8 +93,9 @@ class Training(BaseModel):
         if (search := self.search) is None:
             return None
         longest = None if search.max_time is None else read_duration(search.max_time)
-        about = search.trials, search.method, search.asha, longest, search.max_cost
-        return SearchPlan(space, *about)
+        return SearchPlan(
+            space, search.trials, search.method, search.asha, longest, search.max_cost
+        )
 
 
 class Backfill(BaseModel):
@@ -116,11 +117,11 @@ def list_runs(
     """Training runs, the newest first."""
     families = families_in(platform)
 
-    def is_wanted(run: Resource) -> bool:
-        is_asked = family in ("", run.spec["model"])
-        return is_asked and who.may(Role.VIEWER, home_of(run, families))
+    def is_listed(run: Resource) -> bool:
+        is_of_family = family in ("", run.spec["model"])
+        return is_of_family and who.may(Role.VIEWER, home_of(run, families))
 
-    return runs.runs(platform, is_wanted, limit)
+    return runs.runs(platform, is_listed, limit)
 
 
 @operation("GET", "/runs/{run}", Role.VIEWER)
@@ -137,7 +138,7 @@ def train(platform: Platform, who: Identity, request: Training) -> Data:
     with platform.catalog() as catalog:
         family = catalog.get("ModelFamily", name).resource
     refuse_without(who, Role.OWNER if request.promote else Role.DEVELOPER, family.project)
-    run_id = own_run_id(platform, who, name, request.run)
+    run_id = allocate_run_id(platform, who, name, request.run)
     run = request_of(platform, request.model_copy(update={"run": run_id}), name)
     try:
         if run.project is None:
@@ -161,7 +162,7 @@ def train(platform: Platform, who: Identity, request: Training) -> Data:
 def request_of(
     platform: Platform, request: Training, family: str, project: Path | None = None
 ) -> RunRequest:
-    """The request with the id of its run; that of an interrupted search if it is to go on."""
+    """The request with the id of its run; a resumed search keeps its id."""
     run = request.for_family(family, project)
     if request.search is not None and request.search.resume:
         with usage():

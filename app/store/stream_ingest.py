@@ -13,7 +13,7 @@ from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.store.online import answered
 from tondo.app.store.storage_quota import StorageQuota
-from tondo.app.streaming.event_sources import check_own
+from tondo.app.streaming.event_sources import check_no_topic
 from tondo.app.streaming.processors import processors_here, running_actor
 from tondo.features.offline.ingest import open_rows
 from tondo.features.offline.open_schema import Needed
@@ -44,7 +44,7 @@ def ingest_stream(
 
     if source.stream is None:
         raise BadInput(f"source {source.name!r} has no stream", "Leave out --stream.")
-    check_own(source)
+    check_no_topic(source)
     lake, cluster = platform.lake(), platform.cluster()
     source, opened, left_out = open_rows(lake, source, files, format, needed)
     folder = platform.home.log / str(source.stream) / "files"

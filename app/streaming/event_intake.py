@@ -16,7 +16,7 @@ from tondo.app.control.resources import Stored
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.streaming.event_quota import EventQuotas
-from tondo.app.streaming.event_sources import check_own, check_streamed
+from tondo.app.streaming.event_sources import check_no_topic, check_streamed
 from tondo.app.streaming.processors import node_id, streamed_source
 from tondo.features.reading.column import Remarks
 from tondo.features.sources import Source
@@ -66,7 +66,7 @@ class EventIntake:
             project = stored.resource.project
             quotas = self._quotas.of(catalog, project)
         definition = self._definition(stored)
-        check_own(definition)
+        check_no_topic(definition)
         ahead = self.platform.settings.lake.future_tolerance_s * _SECOND
         events = read_events(body, lines=lines)
         remarks = Remarks()

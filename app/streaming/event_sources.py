@@ -1,4 +1,4 @@
-"""Tells a source that never takes events from one whose event writer is not running yet."""
+"""Distinguishes sources that never accept events from an event writer that is not up yet."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def check_streamed(source: Source) -> None:
         )
 
 
-def check_own(source: Source) -> None:
+def check_no_topic(source: Source) -> None:
     """Raises Conflict for a source whose events come from a topic."""
     if source.topic is not None:
         raise Conflict(f"the events of {source.name} come from {source.topic}", "Send them there.")
@@ -57,4 +57,4 @@ class CheckedEvents:
             source = catalog.get("Source", name).resource.definition
         if isinstance(source, Source):
             check_streamed(source)
-            check_own(source)
+            check_no_topic(source)

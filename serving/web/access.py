@@ -130,8 +130,8 @@ class FileKeys:
             return True
         subject = subject_of(path)
         if project := project_of_key(grant.name):
-            is_own = self._projects().get(subject) == project
-            return is_own and matches_in(project, subject, grant.only)
+            is_in_project = self._projects().get(subject) == project
+            return is_in_project and matches_in(project, subject, grant.only)
         return any(fnmatchcase(subject, pattern) for pattern in grant.only)
 
     def actor(self, authorization: bytes) -> str:

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from fnmatch import fnmatchcase
 from functools import lru_cache
 
-_OWN = "own:"
-"""Begins the stored patterns of a project's key, so that in earlier releases they match nothing."""
+_PATTERN_PREFIX = "own:"
+"""Marks the stored patterns of a project's key, so that earlier releases match nothing."""
 
 
 def project_of_key(name: str) -> str:
@@ -17,13 +17,13 @@ def project_of_key(name: str) -> str:
 
 
 def stored_patterns(name: str, only: Iterable[str]) -> tuple[str, ...]:
-    """The patterns of a key as the file of keys has them."""
-    return tuple(_OWN + pattern if project_of_key(name) else pattern for pattern in only)
+    """The patterns of a key as they are stored in the key file."""
+    return tuple(_PATTERN_PREFIX + pattern if project_of_key(name) else pattern for pattern in only)
 
 
 def written_patterns(only: Iterable[str]) -> tuple[str, ...]:
     """The reverse of ``stored_patterns``."""
-    return tuple(pattern.removeprefix(_OWN) for pattern in only)
+    return tuple(pattern.removeprefix(_PATTERN_PREFIX) for pattern in only)
 
 
 @lru_cache(8_192)

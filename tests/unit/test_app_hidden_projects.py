@@ -22,7 +22,7 @@ from tondo.app.models.explaining import logged_row
 from tondo.app.operations import resources
 from tondo.app.operations.declaring import Operation, here
 from tondo.app.operations.permissions import refuse_without, without_names
-from tondo.app.operations.run_ids import own_run_id
+from tondo.app.operations.run_ids import allocate_run_id
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.store.prediction_table import family_table
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
@@ -296,10 +296,12 @@ def test_a_run_id_cannot_replace_or_imitate_a_run_of_another_project(platform: P
     send(resources.apply, BOB, *starter("bob"))
     with platform.catalog_writer("a test") as catalog:
         record(catalog, "nightly", {"model": "returns"}, run_status(SUCCEEDED, "done", 1, {}))
-    ids = [own_run_id(platform, BOB, "bob.returns", n) for n in ("free", "nightly", "returns-1")]
+    ids = [
+        allocate_run_id(platform, BOB, "bob.returns", n) for n in ("free", "nightly", "returns-1")
+    ]
     assert ids == ["free", "bob.returns-nightly", "bob.returns-returns-1"]
     with pytest.raises(Conflict, match="nightly"):
-        own_run_id(platform, ANN, "returns", "nightly")
+        allocate_run_id(platform, ANN, "returns", "nightly")
 
 
 def test_a_request_id_of_a_hidden_model_is_not_found() -> None:

@@ -19,7 +19,7 @@ from tests.unit.test_gateway_spending import spent
 from tondo.app.access.hints import ASK_OPERATOR, hint_for, role_needed
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import GROUPS
-from tondo.app.api.own_metrics import own_lines
+from tondo.app.api.project_metrics import visible_lines
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.kinds import KINDS
 from tondo.app.control.resources import make
@@ -28,7 +28,7 @@ from tondo.app.lifecycle import logs
 from tondo.app.lifecycle.status import Row
 from tondo.app.operations import data
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.own_status import findings, own_rows
+from tondo.app.operations.project_status import findings, visible_rows
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import SUBJECTS
 from tondo.app.platform.compose import Platform
@@ -144,7 +144,7 @@ def test_status_and_doctor_show_the_own_project(teams: TwoProjects) -> None:
         Row("tondo:stream:garden.pay:0", "up", "up", "", "streams/garden.pay"),
         Row("some-job", "running", "running", subject="jobs/some-job"),
     ]
-    own = own_rows(teams.platform, Identity("ann", {"shop": Role.OWNER}), rows)
+    own = visible_rows(teams.platform, Identity("ann", {"shop": Role.OWNER}), rows)
     assert [row.why for row in own] == ["", ASK_OPERATOR, "failing for 9 s: why"]
     assert [finding.state for finding in findings(own, [])] == ["ok", "broken", "notice"]
 
@@ -258,7 +258,7 @@ def test_a_hint_says_whom_to_ask(role: Role, hint: str, adapted: str) -> None:
     assert hint_for(Identity("root", {"*": Role.OPERATOR}), hint) == hint
 
 
-@pytest.mark.parametrize("kind", sorted({*KINDS} - {"Quota"}))
+@pytest.mark.parametrize("kind", KINDS)
 def test_a_hint_to_delete_needs_the_role_that_the_api_checks(kind: str) -> None:
     """A developer is told to ask an owner before the API refuses them."""
     for verb in ("delete", "undo"):
@@ -284,4 +284,4 @@ def test_a_chart_group_reads_only_its_metrics(teams: TwoProjects) -> None:
     """The page of metrics would otherwise compute all of them once for each group."""
     recent, lag = teams.client.app.state.metrics, "tondo_stream_lag_seconds"
     for roles in ({"*": Role.VIEWER}, {"shop": Role.VIEWER}):
-        assert [*own_lines(recent, teams.platform, Identity("ann", roles), [lag])] == [lag]
+        assert [*visible_lines(recent, teams.platform, Identity("ann", roles), [lag])] == [lag]

@@ -88,10 +88,10 @@ class StepCache:
                 used += size
 
 
-def family_of_output(place: Path) -> str:
+def family_of_output(folder: Path) -> str:
     """The model family of a cached output; "" if it is damaged or from an earlier release."""
     try:
-        return str(orjson.loads((place / _RECORD).read_bytes()).get("family", ""))
+        return str(orjson.loads((folder / _RECORD).read_bytes()).get("family", ""))
     except (OSError, orjson.JSONDecodeError):
         return ""
 

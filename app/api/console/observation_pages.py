@@ -14,7 +14,7 @@ from tondo.app.api.console.drift_table import course_of, drift_table
 from tondo.app.api.console.lineage_picture import picture_of
 from tondo.app.api.console.rendering import page
 from tondo.app.api.listing import page_of
-from tondo.app.api.own_metrics import own_lines
+from tondo.app.api.project_metrics import visible_lines
 from tondo.app.api.recent_metrics import Line, RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.control.documents import document_of
@@ -124,7 +124,7 @@ def charts_of(request: Request, platform: Platform, group: str, who: Identity) -
     recent: RecentMetrics = request.app.state.metrics
     by = 1 if group == _LLM else 0  # one slow provider must not hide among the others
     metrics = known_metrics()[group]
-    lines = own_lines(recent, platform, who, metrics, by)
+    lines = visible_lines(recent, platform, who, metrics, by)
     return list(panels({name: metrics[name] for name in metrics if name in lines}, lines))
 
 

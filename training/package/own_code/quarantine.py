@@ -1,4 +1,4 @@
-"""Decides whose requests keep crashing or blocking the process of a model."""
+"""Identifies callers whose requests keep crashing or blocking the process of a model."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ class Quarantine:
         self._blamed_at: dict[int, float] = {}
         self._seen_at: dict[int, float] = {}
 
-    def is_alert(self, now: float) -> bool:
+    def has_recent_exit(self, now: float) -> bool:
         """Whether the process has ended recently, so that callers must not share a batch."""
         return now - self._ended_at < _MEMORY_S
 
     def process_ended(self, callers: set[int], now: float) -> None:
         """Notes that the process ended while it had the requests of these callers."""
         with self._lock:
-            if len(callers) == 1 and self.is_alert(now):
+            if len(callers) == 1 and self.has_recent_exit(now):
                 self._blamed_at |= dict.fromkeys(callers, now)
             self._ended_at = now
 

@@ -101,7 +101,7 @@ class OwnCodeRuntime(Runtime):
                 self._isolated = self._new_desk(self._desk)
                 self._close_isolated = weakref.finalize(self, self._isolated.close)
             return self._isolated
-        if self._isolated is not None and not self._quarantine.is_alert(now):
+        if self._isolated is not None and not self._quarantine.has_recent_exit(now):
             self._close_isolated()
             self._isolated = None
         return self._desk
@@ -203,10 +203,10 @@ class _Desk:
 
     def _batches(self, calls: Sequence[_Call]) -> Iterable[Sequence[_Call]]:
         """Separates checks from requests, and callers while it is unclear who ends the process."""
-        is_alert = self._quarantine.is_alert(time.monotonic())
+        is_separated = self._quarantine.has_recent_exit(time.monotonic())
         batches = defaultdict[int | None, list[_Call]](list)
         for call in calls:
-            batches[call.caller if is_alert or call.caller is None else 0].append(call)
+            batches[call.caller if is_separated or call.caller is None else 0].append(call)
         return batches.values()
 
     def _answer_all(self, calls: Sequence[_Call]) -> None:

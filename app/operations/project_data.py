@@ -22,7 +22,7 @@ from tondo.features.sources import DEAD_LETTERS
 from tondo.serving.prediction_logs.buffer import table_name
 
 _MARK = "project."
-"""Begins the name of an empty file in a training set's folder for each project that made it."""
+"""The prefix of the empty marker files that name the projects which created a training set."""
 
 
 def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
@@ -32,19 +32,21 @@ def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
     with platform.catalog() as catalog:
         resources = catalog.resources("Chain", "ModelFamily", "Source")
     sources = (each for each in resources if each.kind == "Source")
-    own = [each.spec["definition"] for each in sources if who.may(Role.VIEWER, each.project)]
-    tables = {source["table"] for source in own if source.get("at") is None}
+    definitions = [
+        each.spec["definition"] for each in sources if who.may(Role.VIEWER, each.project)
+    ]
+    tables = {source["table"] for source in definitions if source.get("at") is None}
     logs = defaultdict[str, list[bool]](list)  # two names can lead to one table
     for name, project in homes_of_logs(resources).items():
         logs[table_name(name)].append(who.may(Role.VIEWER, project))
-    own_logs = {table for table, are_visible in logs.items() if all(are_visible)}
+    visible_logs = {table for table, are_visible in logs.items() if all(are_visible)}
     lake = platform.lake() if platform.has_lake else None
-    others = set(() if lake is None else lake.tables()) - _declared_tables(resources)
+    undeclared = set(() if lake is None else lake.tables()) - _declared_tables(resources)
 
     def is_visible(table: str) -> bool:
-        if table.removesuffix(DEAD_LETTERS) in tables or family_table(table) in own_logs:
+        if table.removesuffix(DEAD_LETTERS) in tables or family_table(table) in visible_logs:
             return True
-        if lake is None or table not in others or family_table(table) in logs:
+        if lake is None or table not in undeclared or family_table(table) in logs:
             return False
         writer = lake.describe(table).summary.get(TABLE_PROJECT, "")  # of batch predictions
         return bool(writer) and who.may(Role.VIEWER, writer)
@@ -67,11 +69,11 @@ def mark_set(platform: Platform, who: Identity, id: str) -> None:
         (platform.home.training_sets / id / f"{_MARK}{project}").touch()
 
 
-def own_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
+def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
     """The training sets of the caller's projects whose features they may read, newest first.
 
-    A set has the rows and labels of whoever made it, so it belongs to the projects that made it or
-    trained on it, and not to a project that shares the features.
+    A set holds its creator's rows and labels, so it belongs to the projects that created it or
+    trained on it, not to a project that shares the features.
     """
     sets = training_sets(platform.home.training_sets)
     if who.may(Role.VIEWER, EVERYWHERE):
@@ -89,11 +91,11 @@ def own_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
     return list(filter(is_visible, sets))
 
 
-def own_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
-    """One of ``own_sets`` by the first characters of its id. Raises NotFound or BadInput."""
+def visible_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
+    """One of ``visible_sets`` by the first characters of its id. Raises NotFound or BadInput."""
     if who.may(Role.VIEWER, EVERYWHERE):
         return find_set(platform, id)
-    matching = [each for each in own_sets(platform, who) if id and each.id.startswith(id)]
+    matching = [each for each in visible_sets(platform, who) if id and each.id.startswith(id)]
     if len(matching) > 1:
         what = f"{len(matching)} training sets begin with {id}"
         raise BadInput(what, "Write more characters of the id.")
@@ -118,7 +120,7 @@ def _trained_on(platform: Platform) -> defaultdict[str, set[str]]:
 def _sole_reader(
     reach: Reach, resources: Collection[Resource], training_set: TrainingSet, views: Sequence[str]
 ) -> set[str]:
-    """For a set whose maker is not on record: the project that alone can read its features."""
+    """The only project that can read the features of a set with no recorded creator, if any."""
     service = f"FeatureService/{training_set.service}"
     addresses = [service] if any(each.address == service for each in resources) else views
     projects = {project for _, project in reach.reading(addresses)}

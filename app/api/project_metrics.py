@@ -11,7 +11,7 @@ from tondo.app.lifecycle.observing import known_metrics
 from tondo.app.platform.compose import Platform
 
 
-def own_lines(
+def visible_lines(
     recent: RecentMetrics, platform: Platform, who: Identity, metrics: Collection[str], by: int = 0
 ) -> dict[str, list[Line]]:
     """The lines of these metrics that the caller may see; see ``RecentMetrics.lines`` for ``by``.

@@ -21,7 +21,7 @@ from tondo.app.platform.jobs import open_jobs
 _NOT_RUNNING = (DOWN, "not answering", "-", "0")
 
 
-def own_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list[Row]:
+def visible_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list[Row]:
     """The rows of the caller's projects, and the state of the parts that all projects share.
 
     The details of a shared part can name any project, so they need a role in all of them.
@@ -41,15 +41,15 @@ def own_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list[Row
 def findings(rows: Sequence[Row], problems: Sequence[Data]) -> Iterator[Finding]:
     """A finding for each row of the status, and for each problem that needs attention."""
     for row in rows:
-        state, found = _state(row), f"desired: {row.desired}, running: {row.running}"
+        state, summary = _state(row), f"desired: {row.desired}, running: {row.running}"
         if state == OK:
-            yield Finding(row.process, state, found)
+            yield Finding(row.process, state, summary)
         elif row.subject.startswith("Deployment/"):
-            yield Finding(row.process, state, row.why or found, f"Run: tondo why {row.subject}")
+            yield Finding(row.process, state, row.why or summary, f"Run: tondo why {row.subject}")
         elif row.subject.startswith(("models/", "streams/")):
-            yield Finding(row.process, state, f"{found}; {row.why}", "Run: tondo logs")
+            yield Finding(row.process, state, f"{summary}; {row.why}", "Run: tondo logs")
         else:
-            yield Finding(row.process, state, found, row.why)
+            yield Finding(row.process, state, summary, row.why)
     for each in problems:
         yield Finding(f"{each['kind']}/{each['name']}", BROKEN, each["text"], each["hint"])
 
