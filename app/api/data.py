@@ -43,6 +43,30 @@ async def send_more(
     return {"bytes": await run_in_threadpool(_desk(platform).extend, who.name, file, at, body)}
 
 
+@routes.add("POST", "/folders", Role.VIEWER, Scope.CHOSEN)
+def send_folder(
+    platform: Installed,
+    who: Caller,
+    root: Annotated[str, Query(description="The relative path that the id stands for.")],
+) -> Data:
+    """Begins a folder of rows, whose id is used like a file's. `key=value` folders are columns."""
+    return {"file": _desk(platform).receive_folder(who.name, root)}
+
+
+@routes.add("PATCH", "/folders/{file}", Role.VIEWER, Scope.CHOSEN)
+async def send_to_folder(
+    platform: Installed,
+    who: Caller,
+    request: Request,
+    file: str,
+    path: Annotated[str, Query(description="A relative path that begins with the `root`.")],
+    at: Annotated[int, Query(ge=0)] = 0,
+) -> Data:
+    """Adds the body to a file in a folder. The file has ``at`` bytes so far."""
+    body, extend = await request.body(), _desk(platform).extend_folder
+    return {"bytes": await run_in_threadpool(extend, who.name, file, path, at, body)}
+
+
 @routes.add("GET", "/files/{file}", Role.VIEWER, Scope.CHOSEN, response_class=FileResponse)
 def receive(platform: Installed, who: Caller, file: str) -> FileResponse:
     """A file that was sent, or that work has made."""

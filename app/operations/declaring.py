@@ -41,6 +41,8 @@ NewFile = NewType("NewFile", str)
 Body = TypeVar("Body", bound=BaseModel)
 Page = NewType("Page", str)
 """HTML."""
+ROWS = "rows"
+"""The field of a request that takes data files; only it also takes folders."""
 _SENT: dict[str, Any] = {"format": "file"}
 
 
@@ -137,9 +139,10 @@ class Operation:
 
     def named(self, platform: Platform, who: Identity, **arguments: Any) -> dict[str, Any]:
         """The arguments with stored names and checked bodies. Raises BadInput."""
-        named = called(of_caller(platform, who), self._in_path(arguments))
         bodies = {name: p.annotation for name, p in self.parts.items() if is_body(p.annotation)}
-        read = {name: checked(kind, arguments[name]) for name, kind in bodies.items()}
+        with self.errors_on_record(platform, who, arguments):
+            named = called(of_caller(platform, who), self._in_path(arguments))
+            read = {name: checked(kind, arguments[name]) for name, kind in bodies.items()}
         return {**arguments, **named, **read}
 
     def run(self, platform: Platform, who: Identity, **arguments: Any) -> Any:

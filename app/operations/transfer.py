@@ -42,7 +42,7 @@ def read_rows(
     limit: Annotated[int, Field(ge=1, le=100)] = 100,
 ) -> list[Data]:
     """The first rows of a file that was sent, or that work has made."""
-    path = Desk(platform.home.work).file(who.name, file)
+    path = Desk(platform.home.work).rows(who.name, file)
     columns = preview(data_files([path])[0], Format(), None, limit).columns
     return [
         {column.name: column.values[row] for column in columns}

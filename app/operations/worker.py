@@ -22,7 +22,7 @@ from pydantic import BaseModel
 
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.control.names import STORED
-from tondo.app.operations.declaring import NewFile, Operation, checked, is_body, sent_files
+from tondo.app.operations.declaring import ROWS, NewFile, Operation, checked, is_body, sent_files
 from tondo.app.platform.change_record import current_work
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result
@@ -59,10 +59,11 @@ def _with_files(desk: Desk, who: Identity, value: Any) -> Any:
     paths: dict[str, Any] = {}
     for name in sent_files(type(value)):
         sent = getattr(value, name)
+        find = desk.rows if name == ROWS else desk.file
         if isinstance(sent, list):
-            paths[name] = [str(desk.file(who.name, id)) for id in sent]
+            paths[name] = [str(find(who.name, id)) for id in sent]
         elif sent:
-            paths[name] = str(desk.file(who.name, sent))
+            paths[name] = str(find(who.name, sent))
     return value.model_copy(update=paths)
 
 

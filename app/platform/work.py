@@ -21,7 +21,7 @@ from uuid import uuid4
 
 import psutil
 
-from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
+from tondo.app.errors import AppError, BadInput, Conflict, NotFound, Unavailable
 from tondo.app.platform.job_files import latest_progress, read_error, read_result, write_whole
 from tondo.serving.errors import TooLarge
 
@@ -36,6 +36,8 @@ _MOST, _MOST_EACH = 8, 4
 _UNSAFE = re.compile(r"[^\w.-]+")
 _ID = re.compile(r"[0-9a-f]{32}")
 _BY, _PROCESS, _LOG, _FILE = "by", "process", "log.txt", "file"
+_FOLDER, _ROOT = "folder", "root"
+_LONGEST_NAME, _LONGEST_PATH = 255, 2_000
 _CANCELLED = "cancelled"
 _WORKER = "tondo.app.operations.worker"
 _APART = f'"$@" >{_LOG} 2>&1 & echo $!'
@@ -59,19 +61,46 @@ class Desk:
         file_place(place, name).write_bytes(first)
         return id
 
+    def receive_folder(self, by: str, root: str) -> str:
+        """Begins a folder of files that keep their paths; returns its id. Raises BadInput.
+
+        The id stands for the folder or file at the relative path ``root``.
+        """
+        _check_path(root)
+        self.tidy()
+        id, place = self._new(by)
+        (place / _ROOT).write_text(root)
+        return id
+
     def extend(self, by: str, id: str, at: int, part: bytes) -> int:
         """Adds a part to a file, which has ``at`` bytes so far; returns how many it has now.
 
         Raises Conflict if it has another length, TooLarge, and Unavailable if the disk is full.
         """
-        file = self.file(by, id)
-        size = file.stat().st_size
+        return self._append(self.file(by, id), at, part)
+
+    def extend_folder(self, by: str, id: str, path: str, at: int, part: bytes) -> int:
+        """Like ``extend``, for the file at a relative path in a folder. Raises BadInput too."""
+        place = self._own(by, id)
+        if not (place / _ROOT).exists():
+            raise NotFound(f"{id} is not a folder", "Begin one with POST /folders.")
+        _check_path(path)
+        if not Path(path).is_relative_to(root := (place / _ROOT).read_text()):
+            raise BadInput(f"{path} is not in {root}", f"Begin the path with {root}.")
+        file = place / _FOLDER / path
+        if file.is_dir() or any(parent.is_file() for parent in file.parents):
+            raise BadInput(f"{path} uses one name for a file and a folder", "Rename one of them.")
+        return self._append(file, at, part)
+
+    def _append(self, file: Path, at: int, part: bytes) -> int:
+        size = file.stat().st_size if file.exists() else 0
         if size != at:
             raise Conflict(f"the file has {size:,} bytes, not {at:,}", f"Continue at byte {size}.")
         if size + len(part) > LARGEST_FILE:
             limit = f"Send at most {LARGEST_FILE:,} bytes in one file."
             raise TooLarge("the file is too large", limit)
         self._check_room(len(part))
+        file.parent.mkdir(parents=True, exist_ok=True)
         with file.open("ab") as end:
             end.write(part)
         return size + len(part)
@@ -82,6 +111,15 @@ class Desk:
         if file is None:
             raise NotFound(f"{id} has no file", "Work makes one only if it succeeds.")
         return file
+
+    def rows(self, by: str, id: str) -> Path:
+        """The file or folder with that id. Raises NotFound."""
+        place = self._own(by, id)
+        if not (place / _ROOT).exists():
+            return self.file(by, id)
+        if not (path := place / _FOLDER / (place / _ROOT).read_text()).exists():
+            raise NotFound(f"the folder {id} is empty", "Send its files first.")
+        return path
 
     def begin(self, by: str, home: Path, request: Mapping[str, Any]) -> str:
         """Starts a process for a request, which ``app/operations/worker.py`` reads; returns its id.
@@ -193,6 +231,16 @@ def file_place(folder: Path, name: str) -> Path:
     place = folder / _FILE
     place.mkdir(exist_ok=True)
     return place / (_UNSAFE.sub("_", Path(name).name)[-100:].lstrip(".") or _FILE)
+
+
+def _check_path(path: str) -> None:
+    """Raises BadInput unless a path stays inside its folder, and a file system can store it."""
+    names = path.encode().split(b"/")
+    if "\0" in path or any(name in (b"", b".", b"..") for name in names):
+        raise BadInput(f"{path!r} is not a plain relative path", "Write it like day=1/rows.csv.")
+    if len(path.encode()) > _LONGEST_PATH or max(map(len, names)) > _LONGEST_NAME:
+        hint = f"Use at most {_LONGEST_NAME} bytes for a name, and {_LONGEST_PATH:,} for a path."
+        raise BadInput("the path is too long", hint)
 
 
 def _age_s(place: Path) -> float:

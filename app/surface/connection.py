@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import Path
 from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
@@ -13,6 +14,7 @@ from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.platform.http import problem
 from tondo.app.surface.progress import Advance
+from tondo.features.reading.files import data_files, is_partition
 
 if TYPE_CHECKING:
     import httpx
@@ -94,7 +96,27 @@ class Connection:
                 self._send("PATCH", f"/files/{id}", part, at=source.tell() - len(part))
         return id
 
-    def _send(self, method: str, path: str, content: bytes, **query: Any) -> Any:
+    def send_rows(self, path: Path) -> str:
+        """Sends a data file or a folder of them; returns its id there.
+
+        The ``key=value`` folders in and above it are sent too, because they are columns.
+        """
+        path = path.absolute()
+        depth = len([*takewhile(is_partition, path.parents)])
+        if not (path.is_dir() or depth):
+            return self.send(path)
+        files = data_files([path])
+        # "sales/.." is a name that the platform would refuse, and has no columns.
+        root = Path("rows") if path.name in ("", "..") else path.relative_to(path.parents[depth])
+        id: str = self.ask("POST", "/folders", root=root.as_posix())["file"]
+        for file in files:
+            name = (root / file.path.relative_to(path)).as_posix()
+            with file.path.open("rb") as source:
+                for at in range(0, max(file.path.stat().st_size, 1), _PART):
+                    self._send("PATCH", f"/folders/{id}", source.read(_PART), path=name, at=at)
+        return id
+
+    def _send(self, method: str, path: str, content: bytes, /, **query: Any) -> Any:
         with self._asked(method, path, query, content=content) as answer:
             answer.read()
             return self._data(answer)

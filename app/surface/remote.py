@@ -20,7 +20,7 @@ from tondo.app.control.names import lent_views
 from tondo.app.control.resources import read_document
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.models.request import job_of
-from tondo.app.operations.declaring import Operation, Page
+from tondo.app.operations.declaring import ROWS, Operation, Page
 from tondo.app.projects.here import project_here
 from tondo.app.projects.loading import model_files
 from tondo.app.projects.sending import packed
@@ -30,7 +30,6 @@ from tondo.app.surface.installation import Installation
 from tondo.app.surface.progress import Advance, no_progress, progress
 from tondo.app.surface.results import Result
 from tondo.features.offline.outputs import check_output
-from tondo.features.reading.files import data_files, folder_columns
 
 if TYPE_CHECKING:
     from tondo.features.definitions import FeatureView
@@ -60,17 +59,6 @@ class RemoteChange:
         position = self.planned["position"] if planned_at is None else planned_at
         about = {"plannedAt": position, "reason": reason}
         return Result(self.remote.ask("POST", "/apply", {**self.wanted, **about}))
-
-
-def _files(path: Path) -> list[Path]:
-    """The data files in a folder, or the path itself. Raises BadInput for a partitioned folder."""
-    if not path.is_dir():
-        return [path]
-    files = data_files([path])
-    if any(folder_columns(file.path) for file in files):
-        what = f"{path} has key=value folders, whose columns cannot be sent"
-        raise BadInput(what, "Write these columns into the files, or pass a table from Python.")
-    return [file.path for file in files]
 
 
 class Remote(Installation):
@@ -122,12 +110,11 @@ class Remote(Installation):
             folder = files.get("code")
             code = {} if folder is None else {"code": stack.enter_context(packed(Path(folder)))}
             places = stack.enter_context(files_in(operation, {**files, **code}, Path(gettempdir())))
-            yield {
-                name: [self._connection.send(file) for path in paths for file in _files(Path(path))]
-                if isinstance(paths, list)
-                else self._connection.send(Path(paths))
-                for name, paths in places.items()
-            }
+            yield {name: self._send(name, paths) for name, paths in places.items()}
+
+    def _send(self, field: str, paths: str | list[str]) -> str | list[str]:
+        send = self._connection.send_rows if field == ROWS else self._connection.send
+        return send(Path(paths)) if isinstance(paths, str) else [send(Path(p)) for p in paths]
 
     def _known_views(self) -> Sequence[FeatureView]:
         known = [

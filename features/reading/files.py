@@ -7,6 +7,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote
@@ -110,13 +111,16 @@ def _files_of(path: Path) -> Iterator[DataFile]:
     yield from map(data_file, sorted(files))
 
 
+def is_partition(folder: Path) -> bool:
+    """Whether a folder is named key=value."""
+    return folder.name.find("=") > 0
+
+
 def folder_columns(path: Path) -> dict[str, str | None]:
     """The columns from the key=value folders directly above a file, outermost first."""
     columns: list[tuple[str, str | None]] = []
-    for folder in path.absolute().parents:
-        name, equals, value = folder.name.partition("=")
-        if not (name and equals):
-            break
+    for folder in takewhile(is_partition, path.absolute().parents):
+        name, _, value = folder.name.partition("=")
         columns.append((unquote(name), None if value == _NO_VALUE else unquote(value)))
     return dict(reversed(columns))
 

@@ -72,6 +72,8 @@ QUERIES: dict[str, dict[str, str]] = {
     "/description": {"of": "spending"},
     "/files": {"name": "rows.csv"},
     "/files/{file}": {"at": "0"},
+    "/folders": {"root": "orders"},
+    "/folders/{file}": {"path": "orders/rows.csv"},
     "/explanation": {"request": "r1"},
     "/lineage": {"of": "feature/spending:mean_3h"},
     "/record": {"request": "r1"},
