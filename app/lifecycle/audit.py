@@ -26,7 +26,7 @@ from tondo.app.lifecycle.audit_rows import (
     with_trainers,
 )
 from tondo.app.lifecycle.record_marks import MARK, lost_records
-from tondo.app.platform.change_record import PLATFORM, lines_after, recorded_changes, settle
+from tondo.app.platform.change_record import MLFLOW, PLATFORM, lines_after, recorded_changes, settle
 from tondo.app.platform.changes import ACCESS
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_length, read_moment, written
@@ -39,7 +39,7 @@ START, NOW = "start", "now"
 _SEEN = r"(\d{1,18})\.(\d{1,18})"
 _TOKEN = re.compile(f"{_SEEN}-{_SEEN}(?:-{_SEEN})?", re.ASCII)
 """Tokens of earlier releases have only two parts."""
-_NOTED = (ACCESS, "Job", KEY, "LlmKey", PLATFORM, "Prompt", "Table", "Work")
+_NOTED = (ACCESS, "Job", KEY, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Work")
 """The kinds of what is in the record of changes, but not in the catalog."""
 _POLL_SECONDS = 0.5
 _FURTHEST = 20_000

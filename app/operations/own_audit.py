@@ -8,6 +8,7 @@ from tondo.app.control.service import KEY
 from tondo.app.models.request import family_of
 from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.permissions import Data
+from tondo.app.platform.change_record import MLFLOW
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_moment
 from tondo.serving.web.project_keys import project_of_key
@@ -44,6 +45,8 @@ def _project_of(history: OwnershipHistory, subject: str, at: int) -> str:
     kind, slash, name = subject.partition("/")
     if not slash:  # family:version or family@alias
         return history.project_at(f"ModelFamily/{kind.partition('@')[0].partition(':')[0]}", at)
+    if kind == MLFLOW:
+        return name.partition("/")[0]
     if kind in (KEY, "Prompt"):  # both are named PROJECT/NAME
         return project_of_key(name)
     project = history.project_at(subject, at)

@@ -9,6 +9,7 @@ from tondo.app.control.kinds import kind_of
 from tondo.app.control.names import VIEW
 from tondo.app.control.resources import Resource
 from tondo.app.models.runs import find_run
+from tondo.app.platform.change_record import MLFLOW
 from tondo.app.platform.compose import Platform
 from tondo.training.gallery import read_reference
 
@@ -41,6 +42,8 @@ def homes_in(platform: Platform) -> Callable[[str], str]:
     @cache
     def home(subject: str) -> str:
         kind, _, name = subject.partition("/")
+        if kind == MLFLOW:
+            return name.partition("/")[0]
         with platform.catalog() as catalog:
             stored = catalog.find(kind, name)
         if stored is None:

@@ -45,6 +45,8 @@ from tondo.serving.refusals import Refusal
 
 PLATFORM = "Platform"
 """The kind of the installation as a whole."""
+MLFLOW = "MLflow"
+"""The kind of what the MLflow server stores; each name begins with its project and a slash."""
 current_work: ContextVar[str] = ContextVar("tondo_work", default="")
 """The id of the background work that this process does, which a caller may cancel."""
 _KILLED = "its process was killed, or its machine went down"
@@ -54,10 +56,14 @@ _log = logging.getLogger("tondo.record")
 
 @dataclass(slots=True)
 class Attempt:
-    """How the block of ``on_record`` ends unless it raises; the block may change it."""
+    """How the block of ``on_record`` ends unless it raises; the block may change it.
+
+    ``result`` is added to the entry's details, for what is known only afterwards.
+    """
 
     outcome: str = DONE
     reason: str = ""
+    result: str = ""
 
 
 def put_on_record(
@@ -111,7 +117,8 @@ def on_record(
             raise
         finally:
             if descriptor is not None:
-                ended = replace(change, outcome=attempt.outcome, reason=attempt.reason)
+                what = ", ".join(filter(None, (change.what, attempt.result)))
+                ended = replace(change, what=what, outcome=attempt.outcome, reason=attempt.reason)
                 _end(platform, path, descriptor, ended.cleaned())
 
 

@@ -61,7 +61,8 @@ def ask(tondo_home: Path, server: Server) -> Any:
     platform = open_platform()
     platform.home.make()
     ended, refusals = partial(record_ended, platform), Refusals(platform, 0.0)
-    client = TestClient(Tracking(server.app, Callers(platform), refusals, ended))  # type: ignore
+    entrance = Tracking(server.app, platform, Callers(platform), refusals, ended)
+    client = TestClient(entrance)  # type: ignore
 
     def asked(path: str, role: str = "", *projects: str, **headers: str) -> tuple[int, Any]:
         if role:

@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable
+from http.client import responses
 from typing import Any
 
 import httpx
 import orjson
+from anyio import from_thread
 from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import Headers
+from starlette.requests import Request
 from starlette.responses import Response
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
 from tondo.app.api.callers import Callers
 from tondo.app.api.entrance import App, Message, Receive, Scope, Send
 from tondo.app.api.refusals import Refusals
+from tondo.app.api.tracking.audit import entry_of, is_logging, is_read, json_object, note_answer
 from tondo.app.api.tracking.workspaces import workspace_of
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.operations.permissions import refuse_without
+from tondo.app.platform.change_record import MLFLOW, on_record
+from tondo.app.platform.compose import Platform
 from tondo.serving.refusals import Refusal, is_denial
 from tondo.serving.web.access import refuse_other_names
 from tondo.serving.web.problem import reason_of, status_of
@@ -41,9 +47,11 @@ Ended = Callable[[str, dict[str, Any], str], None]
 class Tracking:
     """An ASGI application that lets ``mlflow`` answer callers with a role in their project."""
 
-    def __init__(self, mlflow: App, callers: Callers, refusals: Refusals, ended: Ended) -> None:
+    def __init__(
+        self, mlflow: App, platform: Platform, callers: Callers, refusals: Refusals, ended: Ended
+    ) -> None:
         self._mlflow, self._callers, self._ended = mlflow, callers, ended
-        self._refusals = refusals
+        self._platform, self._refusals = platform, refusals
         self._made = set[str]()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -55,28 +63,32 @@ class Tracking:
             await self._mlflow(scope, receive, send)
             return
         path, headers = scope["path"].removeprefix(PREFIX), Headers(scope=scope)
-        who = None
+        who, is_write = None, not is_read(scope["method"], path)
         try:
             who = await run_in_threadpool(self._identify, headers)
             project = _project_of(who, headers.get(_WORKSPACE, ""))
             if _OFFERED.fullmatch(path) is None:
                 raise NotFound(f"{path} is not supported here", "Use MLflow's own server for it.")
-            refuse_without(who, _role_for(scope["method"], path), project or EVERYWHERE)
+            refuse_without(who, Role.DEVELOPER if is_write else Role.VIEWER, project or EVERYWHERE)
         except TondoError as error:
-            if is_denial(error):
+            if (is_denied := is_denial(error)) or is_write:
                 authorization = headers.get("authorization", "")
                 actor = who.name if who else self._refusals.stranger(authorization)
                 what = f"{scope['method']}: {status_of(error)[1]}"
-                self._refusals.add(Refusal(actor, "MLflow", scope["path"], what, error.what))
+                self._refusals.add(
+                    Refusal(actor, MLFLOW, scope["path"], what, error.what, is_denied)
+                )
             await _refusal(error)(scope, receive, send)
             return
         caller.set(who)
         workspace = await self._workspace(project)
         inner = {**scope, "path": path, "root_path": "", "headers": _sent(scope, workspace)}
-        if path == _UPDATE:
-            await self._update(inner, receive, send, project)
-        else:
+        if not is_write:
             await self._mlflow(inner, receive, send)
+        elif is_logging(scope["method"], path):
+            await self._log(inner, receive, send, project, who.name)
+        else:
+            await self._write(inner, receive, send, project)
 
     async def _lifespan(self, receive: Receive, send: Send) -> None:
         """Writes the buffered refusals before the process ends."""
@@ -101,20 +113,56 @@ class Tracking:
                 self._made.add(name)
         return name
 
-    async def _update(self, scope: Scope, receive: Receive, send: Send, project: str) -> None:
-        """Answers the update of a run. One that ends it is answered when the run is on record."""
+    async def _write(self, scope: Scope, receive: Receive, send: Send, project: str) -> None:
+        """Passes a change on once it is in the audit log, and answers once its outcome is."""
+        request = Request(scope, receive)
+        body = await request.body()
+        fields = {**request.query_params, **json_object(body)}
+        entry = entry_of(project, scope["method"], scope["path"], fields)
+
+        async def replay() -> Message:
+            return {"type": "http.request", "body": body, "more_body": False}
+
+        def recorded() -> list[Message]:  # in a thread, which goes on if the client hangs up
+            with on_record(self._platform, *entry) as attempt:
+                messages = from_thread.run(self._answer, scope, replay)
+                note_answer(attempt, scope["path"], messages[0]["status"], _body(messages))
+            return messages
+
+        try:
+            messages = await run_in_threadpool(recorded)
+        except TondoError as error:  # the audit log cannot be written
+            await _refusal(error)(scope, receive, send)
+            return
+        for message in messages:
+            await send(message)
+
+    async def _log(
+        self, scope: Scope, receive: Receive, send: Send, project: str, actor: str
+    ) -> None:
+        """Passes on what a run logs. Only failures and the end of the run are recorded."""
+        messages = await self._answer(scope, receive)
+        if (status := messages[0]["status"]) >= 400:
+            what = f"{scope['method']}: {responses.get(status, status)}"
+            reason = str(json_object(_body(messages)).get("error_code", ""))
+            failure = Refusal(actor, MLFLOW, PREFIX + scope["path"], what, reason, is_denied=False)
+            self._refusals.add(failure)
+        elif scope["path"] == _UPDATE and status == 200:
+            info = orjson.loads(_body(messages))["run_info"]
+            if info["status"] in _OVER:
+                await self._record(info["run_id"], project)
+        for message in messages:
+            await send(message)
+
+    async def _answer(self, scope: Scope, receive: Receive) -> list[Message]:
+        """MLflow's answer to a request, which has not been sent yet."""
         messages = list[Message]()
 
         async def keep(message: Message) -> None:
             messages.append(message)
 
         await self._mlflow(scope, receive, keep)
-        if messages[0]["status"] == 200:
-            answer = orjson.loads(b"".join(each.get("body", b"") for each in messages))
-            if answer["run_info"]["status"] in _OVER:
-                await self._record(answer["run_info"]["run_id"], project)
-        for message in messages:
-            await send(message)
+        return messages
 
     async def _record(self, run_id: str, project: str) -> None:
         run = (await self._told(project, "runs/get", run_id=run_id))["run"]
@@ -149,9 +197,8 @@ def _project_of(who: Identity, named: str) -> str:
     return projects[0]
 
 
-def _role_for(method: str, path: str) -> Role:
-    is_read = method == "GET" or path.endswith("/search")
-    return Role.VIEWER if is_read else Role.DEVELOPER
+def _body(messages: Iterable[Message]) -> bytes:
+    return b"".join(each.get("body", b"") for each in messages)
 
 
 def _sent(scope: Scope, workspace: str) -> list[tuple[bytes, bytes]]:

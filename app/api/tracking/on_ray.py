@@ -29,7 +29,7 @@ class TrackingReplica:
         platform = at_home(home)
         mlflow = open_server(platform.home.tracking)
         ended = partial(record_ended, platform)
-        self._app = Tracking(mlflow, Callers(platform), Refusals(platform), ended)
+        self._app = Tracking(mlflow, platform, Callers(platform), Refusals(platform), ended)
 
     def __serve_build_asgi_app__(self) -> object:
         """The application that Serve mounts."""

@@ -1,0 +1,89 @@
+"""Decides which requests to MLflow's server are in the audit log, and describes them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+import orjson
+
+from tondo.app.access.roles import EVERYWHERE
+from tondo.app.platform.change_record import MLFLOW, Attempt
+from tondo.app.platform.changes import FAILED
+
+_ROUTE = re.compile(r"/api/2\.0/mlflow[/-](?P<area>[\w-]+)/?(?P<rest>.*)", re.DOTALL)
+_READS = re.compile(
+    r"/api/2\.0/mlflow/([\w-]+/search|registered-models/get-latest-versions"
+    r"|artifacts/presigned-download-url)"
+)
+_LOGGING = re.compile(
+    r"POST /api/2\.0/mlflow/runs/(create|update|set-tag|outputs|log-[\w-]+)"
+    r"|(POST|PATCH) /api/2\.0/mlflow/logged-models(/.*)?"
+    r"|(POST|PUT) /api/2\.0/mlflow(-artifacts|/artifacts)/.*"
+)
+"""What a script sends many times as it runs. Every other write is recorded, also a future one."""
+_NOUNS = {
+    "artifacts": "artifact",
+    "experiments": "experiment",
+    "logged-models": "logged-model",
+    "model-versions": "model",
+    "registered-models": "model",
+    "runs": "run",
+}
+_NAMED_BY_PATH = ("artifacts", "logged-models")
+_DETAILS = ("version", "stage", "archive_existing_versions", "new_name", "key", "run_id")
+"""Descriptions, the values of tags and the URLs of sources are left out: they may be secret."""
+
+
+def is_read(method: str, path: str) -> bool:
+    """Whether a request changes nothing."""
+    return method in ("GET", "HEAD") or (method == "POST" and bool(_READS.fullmatch(path)))
+
+
+def is_logging(method: str, path: str) -> bool:
+    """Whether a request only adds to a run, of which the audit log has the end."""
+    return bool(_LOGGING.fullmatch(f"{method} {path}"))
+
+
+def entry_of(
+    project: str, method: str, path: str, fields: Mapping[str, Any]
+) -> tuple[str, str, str, str]:
+    """The kind, name, action and details of a write. The name is ``PROJECT/NOUN/NAME``."""
+    route = _ROUTE.fullmatch(path)
+    area, rest = (route["area"], route["rest"]) if route else ("server", "")
+    fields, verb = dict(fields), "delete" if method == "DELETE" else "set"
+    if area in _NAMED_BY_PATH:
+        name, is_tag, key = rest.removeprefix("artifacts/"), "", ""
+        if area == "logged-models":
+            name, is_tag, key = rest.partition("/tags/")
+        action, fields = f"{verb} tag" if is_tag else verb, {"key": key}
+    else:
+        ids = {"runs": "run_id", "experiments": "experiment_id"}
+        name = str(fields.pop(ids.get(area, "name"), "") or fields.get("name", ""))
+        action = f"{verb} alias" if rest == "alias" else rest.replace("-", " ")
+    if alias := fields.get("alias"):
+        name = f"{name}@{alias}"
+    elif area == "model-versions":
+        name = f"{name}:{fields.pop('version')}" if "version" in fields else name
+        action = "register version" if action == "create" else action
+    what = ", ".join(f"{each}={fields[each]}" for each in _DETAILS if fields.get(each))
+    return MLFLOW, f"{project or EVERYWHERE}/{_NOUNS.get(area, area)}/{name}", action, what
+
+
+def note_answer(attempt: Attempt, path: str, status: int, body: bytes) -> None:
+    """Gives an attempt the outcome in MLflow's answer, and the number of a new version."""
+    answer = json_object(body)
+    if status >= 300:
+        attempt.outcome, attempt.reason = FAILED, str(answer.get("error_code", f"HTTP {status}"))
+    elif path.endswith("/model-versions/create") and "model_version" in answer:
+        attempt.result = f"version={answer['model_version']['version']}"
+
+
+def json_object(body: bytes) -> dict[str, Any]:
+    """The fields of a JSON object; none for any other body."""
+    with suppress(ValueError):
+        if isinstance(data := orjson.loads(body), dict):
+            return data
+    return {}
