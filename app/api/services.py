@@ -6,7 +6,7 @@ import math
 
 from tondo.app.errors import DamagedData, TondoError, Unavailable
 from tondo.app.lifecycle.service_health import running_services
-from tondo.app.platform.change_record import PLATFORM, on_record
+from tondo.app.platform.change_record import PLATFORM, failure_on_record, on_record
 from tondo.app.platform.cluster import Cluster, connected
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.services import GATEWAY, Service, set_started, started_services
@@ -20,7 +20,8 @@ def start_service(platform: Platform, service: Service) -> Cluster:
 
     Raises Unavailable if the platform is down, or if the service does not start.
     """
-    cluster = connected(platform.cluster())
+    with failure_on_record(platform, PLATFORM, service.name, "start"):
+        cluster = connected(platform.cluster())
     with on_record(platform, PLATFORM, service.name, "start"):
         _deploy(platform, cluster, service)
         set_started(platform.home, service, True)
@@ -33,8 +34,9 @@ def stop_service(platform: Platform, service: Service) -> None:
     While the platform is down, this keeps the next ``tondo up`` from starting the service.
     """
     cluster = platform.cluster()
-    if cluster is not None or service not in started_services(platform.home):
-        connected(cluster)  # first: Ray reads its settings when it is imported
+    with failure_on_record(platform, PLATFORM, service.name, "stop"):
+        if cluster is not None or service not in started_services(platform.home):
+            connected(cluster)  # first: Ray reads its settings when it is imported
     with on_record(platform, PLATFORM, service.name, "stop"):
         set_started(platform.home, service, False)
         if cluster is None:

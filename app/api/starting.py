@@ -4,18 +4,22 @@ from __future__ import annotations
 
 from tondo.app.api.services import replace_running_services, resume_services
 from tondo.app.lifecycle import up as lifecycle
+from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
 
 
 def up(platform: Platform, address: str | None, report: lifecycle.Report) -> str:
     """Starts what is not running yet; see ``lifecycle.up``."""
-    return _with_services(platform, lifecycle.up(platform, address, report, _serve_api), "tondo up")
+    with failure_on_record(platform, PLATFORM, "settings", "start"):  # such as a port in use
+        summary = lifecycle.up(platform, address, report, _serve_api)
+    return _with_services(platform, summary, "tondo up")
 
 
 def restart(platform: Platform, report: lifecycle.Report) -> str:
     """Replaces the processes of a running platform; see ``lifecycle.restart``."""
-    summary = lifecycle.restart(platform, report, serve_all)
+    with failure_on_record(platform, PLATFORM, "settings", "restart"):
+        summary = lifecycle.restart(platform, report, serve_all)
     return _with_services(platform, summary, "tondo restart")
 
 

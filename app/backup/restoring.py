@@ -6,7 +6,7 @@ import hashlib
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, cast
@@ -15,7 +15,8 @@ import orjson
 
 from tondo.app.backup.copying import HOME, Record, backup_at, read_digests, read_record, stamp
 from tondo.app.errors import Conflict, DamagedData, Unavailable
-from tondo.app.platform.change_record import PLATFORM, recorded_changes
+from tondo.app.platform.change_record import PLATFORM, record_failure, recorded_changes
+from tondo.app.platform.changes import UNSUCCESSFUL
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import TondoError
@@ -70,7 +71,21 @@ _HINT = "Check the disk. If the home is a mounted disk, set TONDO_HOME to a fold
 def backup_places(platform: Platform) -> list[str]:
     """The folders and URLs of backups that the audit log names, oldest first."""
     changes = (c for c in recorded_changes(platform) if (c.kind, c.name) == (PLATFORM, "backup"))
-    return list(dict.fromkeys(change.what for change in changes if change.what))
+    # The place of a failed restore may be a typo, or have somebody else's backups.
+    known = (c for c in changes if not (c.action == "restore" and c.outcome in UNSUCCESSFUL))
+    return list(dict.fromkeys(change.what for change in known if change.what))
+
+
+@contextmanager
+def failed_restore_on_record(platform: Platform, place: str) -> Iterator[None]:
+    """Records a restore that fails or is cancelled, in the home that it did not replace."""
+    try:
+        yield
+    except BaseException as error:
+        with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
+            if any(platform.home.root.iterdir()):  # an empty one must stay empty for the next try
+                record_failure(platform, error, PLATFORM, "backup", "restore", place)
+        raise
 
 
 def copy_checked(folder: Path, part: Path, report: Report) -> None:

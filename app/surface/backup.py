@@ -64,12 +64,13 @@ def restore(
 
     The present home is renamed, not deleted.
     """
-    from tondo.app.backup.restoring import backup_places
+    from tondo.app.backup.restoring import backup_places, failed_restore_on_record
     from tondo.app.backup.restoring import restore as bring_back
     from tondo.app.backup.stored import fetched, is_stored, on_disk
     from tondo.app.platform.change_record import PLATFORM, put_on_record
 
     with progress("restore", in_logs=True) as advance, ExitStack() as held:
+        held.enter_context(failed_restore_on_record(platform(), place))
         folder = on_disk(place)
         if is_stored(place):
             folder = held.enter_context(fetched(platform(), place, advance))
@@ -77,10 +78,10 @@ def restore(
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
             known = backup_places(platform())
         done = bring_back(platform(), folder, advance)
-        put_on_record(platform(), PLATFORM, "backup", "restore", _recorded_place(place))
-        # The restored audit log does not know later backups, which erasures must still find.
-        for later in sorted({*known} - {*backup_places(platform())}):
-            put_on_record(platform(), PLATFORM, "backup", "remember", later)
+    put_on_record(platform(), PLATFORM, "backup", "restore", _recorded_place(place))
+    # The restored audit log does not know later backups, which erasures must still find.
+    for later in sorted({*known} - {*backup_places(platform())}):
+        put_on_record(platform(), PLATFORM, "backup", "remember", later)
     columns = {
         "NOT IN THE BACKUP": lambda row: row["what"],
         "NAME": lambda row: row["name"],
@@ -108,8 +109,10 @@ def transfer(
 ) -> None:
     """Move tables, models and resources to the servers in the settings, or back to the home."""
     from tondo.app.backup.transfer import transfer as move
+    from tondo.app.platform.change_record import PLATFORM, failure_on_record
 
-    with progress("transfer", in_logs=True) as advance:
+    attempt = failure_on_record(platform(), PLATFORM, "state", "transfer", f"to {where}")
+    with attempt, progress("transfer", in_logs=True) as advance:
         aside = move(platform(), advance, back=where is Where.home)
     if aside is None:
         note("next: remove state.url and storage.url from the settings")

@@ -32,26 +32,38 @@ def _home() -> LlmHome:
 @app.command()
 def init() -> None:
     """Write the default configuration."""
-    from tondo.app.gateway.assembly import write_default_config
-
     home = _home()
-    say(f"wrote {home.config}" if write_default_config(home) else f"{home.config} already exists")
+    say(f"wrote {home.config}" if _write_config(home) else f"{home.config} already exists")
+
+
+def _write_config(home: LlmHome) -> bool:
+    """Writes the default configuration if there is none; returns whether it did."""
+    from tondo.app.gateway.assembly import write_default_config
+    from tondo.app.platform.change_record import PLATFORM, on_record
+    from tondo.app.platform.services import GATEWAY
+
+    if home.config.exists():
+        return False
+    with on_record(platform(), PLATFORM, GATEWAY.name, "init"):
+        return write_default_config(home)
 
 
 @app.command()
 def start() -> None:
     """Deploy the gateway, or apply a changed configuration. The platform must be running."""
     from tondo.app.api.services import start_service
-    from tondo.app.gateway.assembly import load_config, write_default_config
+    from tondo.app.gateway.assembly import load_config
     from tondo.app.gateway.trials import PolicyTrial
+    from tondo.app.platform.change_record import PLATFORM, failure_on_record
     from tondo.app.platform.services import GATEWAY
 
     home = _home()
-    if write_default_config(home):
+    if _write_config(home):
         note(f"wrote {home.config}")
     # Ray would start replicas for minutes, and then not say which model is missing.
-    for policy in load_config(home.config).policies.values():
-        PolicyTrial(policy)
+    with failure_on_record(platform(), PLATFORM, GATEWAY.name, "start"):
+        for policy in load_config(home.config).policies.values():
+            PolicyTrial(policy)
     cluster = start_service(platform(), GATEWAY)
     say(f"the gateway is ready at {cluster.http}/llm/v1")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
@@ -104,6 +105,7 @@ def evaluate(
     from tondo.app.gateway.assembly import open_runs
     from tondo.app.gateway.client import LlmClient, llm_address
     from tondo.app.gateway.evaluation import GRADERS, Grading, read_cases, score_versions
+    from tondo.app.platform.change_record import on_record
 
     if grader not in GRADERS:
         raise Usage(f"there is no grader {grader!r}", f"Choose from {', '.join(GRADERS)}.")
@@ -118,7 +120,11 @@ def evaluate(
                 templates, questions, grading, client, runs, now, model or ()
             )
 
-    rows = [_scored_row(scored, questions) for scored in asyncio.run(work())]
+    with ExitStack() as attempts:  # the scores are stored, and later versions are gated on them
+        for template in templates:
+            attempts.enter_context(on_record(platform(), "Prompt", template.label, "evaluate"))
+        scores = asyncio.run(work())
+    rows = [_scored_row(scored, questions) for scored in scores]
     columns = {
         "VERSION": lambda row: row["version"],
         "MODEL": lambda row: row["model"],
