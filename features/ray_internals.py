@@ -6,12 +6,14 @@ pyproject.toml allows.
 
 from __future__ import annotations
 
+import os
 import re
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
+from traceback import walk_stack
 from typing import Any, Protocol
 
 _HAPROXY_RULES = Path(__file__).parents[1] / "configs" / "haproxy.cfg"
@@ -311,6 +313,34 @@ def disconnect() -> None:
     if context is not None and context._global_client is not None:
         context._global_client.shutdown_cached_handles()
     ray.shutdown()
+
+
+def client_target(url: str, headers: Mapping[str, str], metadata: Mapping[str, str] | None) -> Any:
+    """What a module that is named in the address of Ray's job client has to return.
+
+    Ray keeps this protocol for hosted clusters, but does not document it.
+    """
+    from ray.dashboard.modules.dashboard_sdk import ClusterInfo
+
+    return ClusterInfo(url, metadata=dict(metadata or {}), headers=dict(headers))
+
+
+def is_state_client() -> bool:
+    """Whether a client of Ray's state API is being created further up in this call stack.
+
+    It takes its address from the same variable as the job client, and does not say who is asking.
+    """
+    from ray.util.state.api import StateApiClient
+
+    constructor = StateApiClient.__init__.__code__
+    return any(frame.f_code is constructor for frame, _ in walk_stack(sys._getframe()))
+
+
+def find_dashboard() -> str:
+    """The URL of the dashboard, as Ray's clients find it without ``RAY_API_SERVER_ADDRESS``."""
+    from ray.dashboard.utils import ray_address_to_api_server_url
+
+    return str(ray_address_to_api_server_url(os.environ.get("RAY_ADDRESS")))
 
 
 def unlisted(namespace: str) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from secrets import token_hex
 from typing import Annotated, Any
+from urllib.parse import quote
 
 import orjson
 from fastapi import Path, Request, Response, WebSocket
@@ -20,9 +21,9 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
 from tondo.app.api.entrance import REFUSED
+from tondo.app.api.job_ids import Job, JobIds
 from tondo.app.api.routing import Caller, Installed, Routes
-from tondo.app.errors import BadInput, NotFound, TondoError
-from tondo.app.models.request import job_of
+from tondo.app.errors import BadInput, TondoError, Unavailable
 from tondo.app.models.training_quota import admitting_job
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, of_caller, refuse_without
@@ -30,15 +31,25 @@ from tondo.app.operations.sent_code import refuse_code
 from tondo.app.operations.subjects import families_in
 from tondo.app.platform import jobs
 from tondo.app.platform.change_record import on_record
+from tondo.app.platform.changes import FAILED
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import SUBMITTER_VARIABLE
-from tondo.app.platform.submitters import submitter_for, variables_for
+from tondo.app.platform.submitters import (
+    JOBS_VARIABLE,
+    Delegate,
+    is_set_by_platform,
+    submitter_for,
+    variables_for,
+)
 
 routes = Routes("Ray jobs")
 _NAME = r"^\w[\w.-]*$"
 _SCRIPT = re.compile(r"(?<=\s)(-m [\w.]+|[\w./-]+\.(py|sh))(?=\s|$)")
+_KIND = "Job"
+_OWN_PYTHON = ("conda", "container", "image_uri", "py_executable")
+_UV_RUN = re.compile(r"\buv run\b")
 Name = Annotated[str, Path(pattern=_NAME)]
+JobName = Annotated[str, Path(pattern=r"^\w[\w.-]*(@[\w.-]+)?$")]
 
 
 class RuntimeEnv(BaseModel):
@@ -80,7 +91,12 @@ async def send_package(
     """Takes a folder that a job needs, as an archive."""
     refuse_code(platform, who, None)
     path, body = f"packages/{protocol}/{package}", await request.body()
-    return await run_in_threadpool(_answer, platform, "PUT", path, body)
+
+    def upload() -> Response:
+        with on_record(platform, _KIND, package, "upload"):
+            return _change(platform, f"upload {package}", "PUT", path, body)
+
+    return await run_in_threadpool(upload)
 
 
 @routes.add("POST", "/jobs/", Role.DEVELOPER, Scope.CHOSEN)
@@ -88,24 +104,37 @@ def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> 
     """Starts a job for the ``project`` in its metadata, or the only one that the caller has."""
     metadata = {k: v for k, v in (request.metadata or {}).items() if k not in jobs.RESERVED}
     project = _project_for(platform, who, metadata.get(jobs.PROJECT, ""))
+    metadata |= {jobs.PROJECT: project, "by": who.name}
+    if parent := who.job if isinstance(who, Delegate) else "":
+        metadata[jobs.PARENT] = parent
     id = request.submission_id or f"raysubmit_{token_hex(8)}"
-    if id.startswith(job_of("")):
-        raise BadInput(f"ids that begin with {job_of('')} belong to trainings", "Choose another.")
-    about = {"submission_id": id, "metadata": {**metadata, jobs.PROJECT: project, "by": who.name}}
-    submitter = submitter_for(platform, who, project)
-    identity = variables_for(submitter and replace(submitter, job=id, host=http.url.netloc))
-    job = _without_submitter(request.model_dump(exclude_none=True))
-    job["runtime_env"]["env_vars"] = job["runtime_env"].get("env_vars", {}) | identity
-    body, program = orjson.dumps(job | about), _program(request.entrypoint)
-    with admitting_job(platform, project):
-        return _change(platform, id, "submit", "POST", "jobs/", body, program)
+    attempt = on_record(platform, _KIND, id, "submit", _program(request.entrypoint))
+    with attempt, admitting_job(platform, project, parent):  # its lock also keeps the id free
+        ray_id = _ids(platform, who).for_new_job(id, project)
+        submitter = submitter_for(platform, who, project)
+        identity = variables_for(submitter and replace(submitter, job=ray_id, host=http.url.netloc))
+        job = _with_identity(request.model_dump(exclude_none=True), identity)
+        body = orjson.dumps(job | {"submission_id": ray_id, "metadata": metadata})
+        answer = _change(platform, f"submit {id}", "POST", "jobs/", body, ray_id)
+    return Response(_as_chosen(bytes(answer.body).decode(), ray_id), media_type=answer.media_type)
 
 
-def _without_submitter(job: Data) -> Data:
-    """A job without the variable that says whom it acts for, which is the platform's business."""
+def _with_identity(job: Data, identity: Mapping[str, str]) -> Data:
+    """A job with the variables that say whom it acts for. Addresses that it sets itself stay."""
+    environment = _without_identity(job)["runtime_env"]
+    variables = {**identity, **environment.get("env_vars", {})}
+    has_own_python = any(map(environment.get, _OWN_PYTHON)) or _UV_RUN.search(job["entrypoint"])
+    if has_own_python and is_set_by_platform(JOBS_VARIABLE, variables.get(JOBS_VARIABLE)):
+        # Ray could not import our module there, and its state API would fail with the job client.
+        del variables[JOBS_VARIABLE]
+    return {**job, "runtime_env": {**environment, "env_vars": variables}}
+
+
+def _without_identity(job: Data) -> Data:
+    """A job without the variables that say whom it acts for, which are the platform's business."""
     environment = dict(job.get("runtime_env") or {})
     variables = environment.pop("env_vars", None) or {}
-    if others := {name: text for name, text in variables.items() if name != SUBMITTER_VARIABLE}:
+    if others := {n: value for n, value in variables.items() if not is_set_by_platform(n, value)}:
         environment["env_vars"] = others
     return {**job, "runtime_env": environment}
 
@@ -120,21 +149,23 @@ def _program(entrypoint: str) -> str:
 def list_jobs(platform: Installed, who: Caller) -> list[Data]:
     """The jobs of projects that the caller may see."""
     families, known = families_in(platform), orjson.loads(_answer(platform, "GET", "jobs/").body)
-    homes = ((job, _home(job, families)) for job in known)
-    return [_shown(who, job, home) for job, home in homes if who.may(Role.VIEWER, home)]
+    every = (Job(data["submission_id"] or "", data, _home(data, families)) for data in known)
+    return [_shown(who, job, name) for name, job in _ids(platform, who).listed(every)]
 
 
 @routes.add("GET", "/jobs/{job}", Role.VIEWER, Scope.CHOSEN)
-def show_job(platform: Installed, who: Caller, job: Name) -> Data:
+def show_job(platform: Installed, who: Caller, job: JobName) -> Data:
     """One job, with its state and the reason of a failure."""
-    return _shown(who, *_found(platform, who, job))
+    return _shown(who, _ids(platform, who).find(job), job)
 
 
 @routes.add("GET", "/jobs/{job}/logs", Role.VIEWER, Scope.CHOSEN)
-def logs(platform: Installed, who: Caller, job: Name) -> Response:
+def logs(platform: Installed, who: Caller, job: JobName) -> Response:
     """What a job has printed."""
-    _found(platform, who, job)
-    return _answer(platform, "GET", f"jobs/{job}/logs")
+    ray_id = _ids(platform, who).find(job).ray_id
+    answer = _answer(platform, "GET", f"jobs/{ray_id}/logs")
+    text = _as_chosen(bytes(answer.body).decode(), ray_id)
+    return Response(text, answer.status_code, media_type=answer.media_type)
 
 
 @routes.websocket("/jobs/{job}/logs/tail")
@@ -143,53 +174,57 @@ async def follow(socket: WebSocket, job: str) -> None:
     platform, who = socket.app.state.platform, caller.get()
     assert who is not None, "the entrance has not identified the caller"
     try:
-        await run_in_threadpool(_found, platform, who, job)
+        ray_id = (await run_in_threadpool(_ids(platform, who).find, job)).ray_id
         client = await run_in_threadpool(jobs.client, _cluster(platform))
     except TondoError:
         await socket.close(REFUSED)
         return
     await socket.accept()
-    async for lines in client.tail_job_logs(job):
-        await socket.send_text(lines)
+    async for lines in client.tail_job_logs(ray_id):
+        await socket.send_text(_as_chosen(lines, ray_id))
     await socket.close()
 
 
 @routes.add("POST", "/jobs/{job}/stop", Role.DEVELOPER, Scope.CHOSEN)
-def stop(platform: Installed, who: Caller, job: Name) -> Response:
+def stop(platform: Installed, who: Caller, job: JobName) -> Response:
     """Ends a job."""
-    _check_may_end(platform, who, job)
-    return _change(platform, job, "stop", "POST", f"jobs/{job}/stop")
+    ray_id = _to_end(platform, who, job)
+    with on_record(platform, _KIND, job, "stop") as attempt:
+        answer = _change(platform, f"stop {job}", "POST", f"jobs/{ray_id}/stop")
+        if orjson.loads(answer.body).get("stopped") is False:
+            attempt.outcome, attempt.reason = FAILED, "the job had already ended"
+    return answer
 
 
 @routes.add("DELETE", "/jobs/{job}", Role.DEVELOPER, Scope.CHOSEN)
-def delete(platform: Installed, who: Caller, job: Name) -> Response:
+def delete(platform: Installed, who: Caller, job: JobName) -> Response:
     """Removes the record of a job that has ended."""
-    _check_may_end(platform, who, job)
-    return _change(platform, job, "delete", "DELETE", f"jobs/{job}")
+    ray_id = _to_end(platform, who, job)
+    with on_record(platform, _KIND, job, "delete"):
+        return _change(platform, f"delete {job}", "DELETE", f"jobs/{ray_id}", ray_id=ray_id)
 
 
-def _check_may_end(platform: Platform, who: Identity, job: str) -> None:
-    """Raises Forbidden unless the caller may end a job; those of no project are the operators'."""
-    _, home = _found(platform, who, job)
-    refuse_without(who, Role.DEVELOPER if home else Role.OPERATOR, home or EVERYWHERE)
+def _to_end(platform: Platform, who: Identity, name: str) -> str:
+    """Ray's id of a job that the caller may end; those of no project are the operators'."""
+    job = _ids(platform, who).find(name)
+    refuse_without(who, Role.DEVELOPER if job.project else Role.OPERATOR, job.project or EVERYWHERE)
+    return job.ray_id
 
 
 def _change(
-    platform: Platform,
-    job: str,
-    action: str,
-    method: str,
-    path: str,
-    body: bytes = b"",
-    what: str = "",
+    platform: Platform, change: str, method: str, path: str, body: bytes = b"", ray_id: str = ""
 ) -> Response:
-    """Passes a change on, which is put on record first. Raises BadInput if Ray refuses it."""
-    with on_record(platform, "Job", job, action, what):
-        answer = _answer(platform, method, path, body)
-        if answer.status_code != 200:
-            reason = bytes(answer.body).decode().strip().rpartition("\n")[2]
-            raise BadInput(f"Ray did not {action} {job}: {reason}", "List the jobs: ray job list")
+    """Passes a change on. Raises BadInput if Ray refuses it."""
+    answer = _answer(platform, method, path, body)
+    if answer.status_code != 200:
+        reason = _as_chosen(bytes(answer.body).decode().strip().rpartition("\n")[2], ray_id)
+        raise BadInput(f"Ray did not {change}: {reason}", "List the jobs: ray job list")
     return answer
+
+
+def _as_chosen(text: str, ray_id: str) -> str:
+    """One of Ray's texts with the id that the job's submitter chose."""
+    return text.replace(ray_id, jobs.chosen_id(ray_id))
 
 
 def _project_for(platform: Platform, who: Identity, named: str) -> str:
@@ -208,15 +243,18 @@ def _project_for(platform: Platform, who: Identity, named: str) -> str:
     return project
 
 
-def _found(platform: Platform, who: Identity, name: str) -> tuple[Data, str]:
-    """A job and its project. Raises NotFound for one that the caller may not see."""
-    answer = _answer(platform, "GET", f"jobs/{name}")
-    if answer.status_code == 200:
-        job = orjson.loads(answer.body)
-        home = _home(job, families_in(platform))
-        if who.may(Role.VIEWER, home):
-            return job, home
-    raise NotFound(f'Job "{name}" not found', "List them: ray job list")
+def _ids(platform: Platform, who: Identity) -> JobIds:
+    def fetch(ray_id: str) -> Job | None:
+        answer = _answer(platform, "GET", f"jobs/{quote(ray_id, safe='@')}")
+        if answer.status_code == 404:
+            return None
+        if answer.status_code != 200:
+            what = f"Ray's dashboard answered with status {answer.status_code}"
+            raise Unavailable(what, "Try again, or run: tondo status")
+        data = orjson.loads(answer.body)
+        return Job(ray_id, data, _home(data, families_in(platform)))
+
+    return JobIds(who, fetch)
 
 
 def _home(job: Data, families: Mapping[str, str]) -> str:
@@ -225,9 +263,16 @@ def _home(job: Data, families: Mapping[str, str]) -> str:
     return metadata.get(jobs.PROJECT) or families.get(metadata.get("model", ""), "")
 
 
-def _shown(who: Identity, job: Data, home: str) -> Data:
-    """A job without its environment, which may have passwords, for those who only look."""
-    return _without_submitter(job) if who.may(Role.OWNER, home) else {**job, "runtime_env": {}}
+def _shown(who: Identity, job: Job, name: str) -> Data:
+    """A job under the caller's name for it. Only owners get its environment, which has secrets."""
+    data = _without_identity(job.data)
+    if not who.may(Role.OWNER, job.project):
+        data["runtime_env"] = {}
+    if data["submission_id"] == job.ray_id:  # Ray also finds a job by the id of its driver
+        data["submission_id"] = name
+    if parent := (data["metadata"] or {}).get(jobs.PARENT):
+        data["metadata"] = {**data["metadata"], jobs.PARENT: jobs.chosen_id(parent)}
+    return data
 
 
 def _answer(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:

@@ -78,10 +78,13 @@ def refuse_over_quota(platform: Platform, family: str, run: str) -> None:
 
 
 @contextmanager
-def admitting_job(platform: Platform, project: str) -> Iterator[None]:
-    """Wraps the submission of a user's job, which counts like a training. Raises Conflict."""
+def admitting_job(platform: Platform, project: str, parent: str = "") -> Iterator[None]:
+    """Wraps the submission of a user's job, which counts like a training. Raises Conflict.
+
+    ``parent`` is the job that submits it, and lends it its place.
+    """
     with admission_lock(platform.home):
-        _refuse(TrainingQuotas(platform).over_in(project))
+        _refuse(TrainingQuotas(platform, job=parent).over_in(project))
         yield
 
 
@@ -126,14 +129,14 @@ def _used(
 ) -> Mapping[str, Used]:
     """What the trainings of each project use, except a run that ``job`` is about to start.
 
-    A user's job counts as one training while it runs none, and otherwise its trainings count.
+    A user's job counts as one training, except while trainings or jobs that it started count.
     """
     now, cluster = platform.clock.now(), platform.cluster()
     runs, open_runs = defaultdict[str, list[Stored]](list), defaultdict[str, set[str]](set)
     for run in catalog.created_since("Run", now - WINDOW):
         runs[homes.get(run.resource.spec["model"], "")].append(_with_hours(platform, run))
     open_jobs = {} if cluster is None else jobs.open_metadata(cluster)
-    busy = set[tuple[str, str]]()
+    busy = {(each.get(jobs.PROJECT, ""), each.get(jobs.PARENT, "")) for each in open_jobs.values()}
     for name, family, parent in _open_trainings(platform, catalog, open_jobs):
         open_runs[homes.get(family, "")].add(name)
         busy.add((homes.get(family, ""), parent))

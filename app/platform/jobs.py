@@ -15,10 +15,17 @@ _CHORE = "chore"
 PROJECT = "project"
 """The field in the metadata of a job that names its project."""
 PARENT = "parent"
-"""The field in the metadata of a training that names the job that started it."""
+"""The field in the metadata of a training or a nested job that names the job that started it."""
+CHORES = ("check", "experiment", "maintain", "materialize", "monitor", "rollout", "snapshot")
+"""The kinds of the platform's background jobs, whose ids are ``KIND-SUBJECT``."""
 RESERVED = frozenset({_CHORE, PARENT, "job_submission_id"})
 """Fields in the metadata that users may not set."""
 _ENDED = frozenset({"SUCCEEDED", "FAILED", "STOPPED"})
+
+
+def chosen_id(ray_id: str) -> str:
+    """A job's id as its submitter chose it. Ray may know the job as ``ID@PROJECT``."""
+    return ray_id.partition("@")[0]
 
 
 def client(cluster: Cluster) -> Any:
@@ -30,7 +37,8 @@ def client(cluster: Cluster) -> Any:
     from ray.job_submission import JobSubmissionClient
 
     try:
-        return JobSubmissionClient(cluster.dashboard)
+        # Inside a job, Ray ignores the address and passes the keyword on to job_clients.py.
+        return JobSubmissionClient(cluster.dashboard, dashboard=cluster.dashboard)
     except (OSError, RuntimeError) as error:
         raise Unavailable(
             f"the dashboard at {cluster.dashboard} does not answer: {error}", "Run: tondo status"

@@ -38,6 +38,11 @@ TOKEN_PREFIX = "tondo-job."
 AUTOMATIONS = ("Schedule/", "Rule/")
 """How the names of resources that start trainings begin."""
 _SEAL, _PROOF = "seal", "proof"
+JOBS_VARIABLE, _SERVE_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
+"""Where Ray's job client and Serve's commands send their requests."""
+_JOB_CLIENTS = "tondo.app.platform.job_clients://"
+_NO_SERVE = "Serve's commands need the operator role. In a job, deploy models with: tondo deploy"
+"""Serve's commands cannot send a key. They stop at an address that is no URL, and print it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +63,7 @@ class Submitter:
 
     ``key_created_at`` tells a key from a later one with the same name. ``url`` is the control API's
     address inside the cluster, and ``host`` the one that the submitter used, if it is known.
+    ``dashboard`` is the URL of Ray's dashboard, or empty if Ray has to find it.
     """
 
     name: str
@@ -69,6 +75,7 @@ class Submitter:
     key_created_at: int | None = None
     groups: tuple[str, ...] = ()
     host: str = ""
+    dashboard: str = ""
 
     def is_at(self, url: str) -> bool:
         """Whether an address is that of the platform that runs the job."""
@@ -123,11 +130,12 @@ def submitter_for(platform: Platform, who: Identity | None, project: str) -> Sub
         was_operator=who.may(Role.OPERATOR, EVERYWHERE),
         key_created_at=created_at,
         groups=origin.groups if origin else (),
+        dashboard=cluster.dashboard if cluster and cluster.owned else "",
     )
 
 
 def variables_for(submitter: Submitter | None) -> dict[str, str]:
-    """The environment variables with which a process acts for a submitter."""
+    """The environment variables with which a process, and Ray's clients in it, act for somebody."""
     if submitter is None:
         return {}
     file = job_secret_file(Home(Path(submitter.home)))
@@ -136,7 +144,16 @@ def variables_for(submitter: Submitter | None) -> dict[str, str]:
             if not file.exists():
                 write_private(file, token_hex(32))
     payload = urlsafe_b64encode(orjson.dumps(asdict(submitter))).decode()
-    return {SUBMITTER_VARIABLE: f"{payload}.{_sign(file.read_bytes(), _SEAL, payload)}"}
+    return {
+        SUBMITTER_VARIABLE: f"{payload}.{_sign(file.read_bytes(), _SEAL, payload)}",
+        JOBS_VARIABLE: _JOB_CLIENTS + (submitter.dashboard or "auto"),
+        **({} if submitter.was_operator else {_SERVE_VARIABLE: _NO_SERVE}),
+    }
+
+
+def is_set_by_platform(name: str, value: object) -> bool:
+    """Whether a job's environment variable comes from ``variables_for``."""
+    return name == SUBMITTER_VARIABLE or str(value).startswith((_JOB_CLIENTS, _NO_SERVE))
 
 
 def inherited_variables() -> dict[str, str]:

@@ -19,6 +19,7 @@ from tondo.app.platform.change_record import on_record
 from tondo.app.platform.cluster import in_ray_job
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.home import Home
+from tondo.app.platform.jobs import chosen_id
 from tondo.app.platform.submitters import Submitter, job_token
 from tondo.app.projects.here import project_here
 from tondo.app.projects.loading import model_files
@@ -67,7 +68,8 @@ def refuse(submitter: Submitter, command: str) -> NoReturn:
     )
     if not _has_home(submitter):
         raise error
-    with on_record(_own_platform(submitter), "Job", submitter.job or "training", "run", command):
+    job = chosen_id(submitter.job) or "training"
+    with on_record(_own_platform(submitter), "Job", job, "run", command):
         raise error
 
 

@@ -29,6 +29,19 @@ print("driver:", attempt())
 print("task:", ray.get(ray.remote(num_cpus=0)(attempt).remote()))
 print("child:", subprocess.run(["tondo", "backup", "copy"], capture_output=True).stderr)
 """
+NESTING = """
+import subprocess
+import ray
+from ray.job_submission import JobSubmissionClient
+from ray.util.state import list_actors
+
+ray.init()
+print("actors:", bool(list_actors()))
+listing = ray.remote(num_cpus=0)(lambda: JobSubmissionClient().list_jobs())
+print("jobs:", [job.submission_id for job in ray.get(listing.remote())])
+subprocess.run("ray job submit --submission-id inner -- tondo backup copy".split())
+subprocess.run(["serve", "status"])
+"""
 FAILING_STEP = """
 from dataclasses import replace
 import tondo
@@ -129,3 +142,28 @@ def test_a_job_acts_as_its_submitter(platform: Installation, tmp_path: Path) -> 
     assert f"Error: {error}" in client.run(*submit, "tondo train cleo.returns --job").stdout
     assert team.api.runs()[0]["message"] == error
     platform.api.delete("Quota", "one-training")
+
+
+def test_a_nested_job_acts_as_the_submitter(platform: Installation, tmp_path: Path) -> None:
+    """Its id may be one that another project has, and Ray's state API keeps working."""
+    clients = []
+    for project in ("dana", "emil"):
+        apply(platform, "Project", project, {})
+        key = platform.api.create_key(project, role="owner", projects=[project])
+        headers = json.dumps({"Authorization": f"Bearer {key}"})
+        address = {"RAY_API_SERVER_ADDRESS": platform.http, "RAY_JOB_HEADERS": headers}
+        clients.append(Installation({**platform.environment, **address}, tmp_path))
+    (tmp_path / "job.py").write_text(NESTING)
+    submit = ("ray", "job", "submit", "--working-dir", ".", "--submission-id", "outer", "--")
+    assert clients[0].run(*submit, "echo", "dana was first").returncode == 0
+    done = clients[1].run(*submit, "python", "job.py")
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "actors: True" in done.stdout
+    assert "jobs: ['outer']" in done.stdout
+    assert "tondo backup needs the operator role, and this job acts as key:emil" in done.stdout
+    assert "Serve's commands need the operator role" in done.stdout
+    assert "outer@" not in done.stdout
+    assert "actors: True" in clients[1].run("ray", "job", "logs", "outer").stdout
+    assert "dana was first" in clients[0].run("ray", "job", "logs", "outer").stdout
+    submissions = {(row["subject"], row["actor"]) for row in platform.api.audit(of="Job")}
+    assert ("Job/inner", "key:emil") in submissions

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
 import httpx
 import psutil
@@ -75,14 +76,26 @@ class World:
 def _dashboard(jobs: dict[str, Job]) -> Callable[..., tuple[int, bytes]]:
     def answer(method: str, path: str, _: object, body: bytes) -> tuple[int, bytes]:
         data: Any = {"ray_version": "9.9"}
-        if method == "POST":
+        id, _, action = unquote(path).removeprefix("/api/jobs/").partition("/")
+        if (method, path) == ("POST", "/api/jobs/"):
             job = json.loads(body)
             id = job["submission_id"]
+            if id in jobs:
+                return 400, f"Job with submission_id {id} already exists.".encode()
             known = {name: job[name] for name in ("entrypoint", "metadata", "runtime_env")}
             jobs[id] = {**known, "submission_id": id, "type": "SUBMISSION", "status": "RUNNING"}
             data = {"submission_id": id, "job_id": id}
+        elif path == "/api/jobs/":
+            data = [*jobs.values()]
+        elif path.startswith("/api/jobs/") and id not in jobs:
+            return 404, b"no such job"
+        elif action == "logs":
+            data = {"logs": f"Running entrypoint for job {id}: {jobs[id]['entrypoint']}"}
+        elif action == "stop":
+            data = {"stopped": jobs[id]["status"] == "RUNNING"}
+            jobs[id]["status"] = "STOPPED"
         elif path.startswith("/api/jobs/"):
-            data = jobs.get(path.removeprefix("/api/jobs/"), [*jobs.values()])
+            data = jobs[id]
         return 200, json.dumps(data).encode()
 
     return answer

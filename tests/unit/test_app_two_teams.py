@@ -55,7 +55,7 @@ AIMS = {
     "owner-at-stored-name": ("owner", Target(LAST, f"{LAST}.")),
 }
 OTHER_NAMES = re.compile(rf"[\w./%-]*\b(?:{FIRST}|{LAST})\b[\w./%-]*")
-SESSION_ROUTES = {"/files", "/files/{file}", "/mcp", "/tickets"}
+SESSION_ROUTES = {"/files", "/files/{file}", "/folders", "/folders/{file}", "/mcp", "/tickets"}
 """Routes that are no operations, and change only the caller's own uploads and sessions."""
 FORMS = {
     "/deployments/{deployment}": ({"order": "undo", "reason": "worse"}, FAILED),
@@ -299,17 +299,18 @@ def test_mlflow(team: Team, aim: str) -> None:
     (role, target), server, platform = AIMS[aim], Server(), team.platform
     refusals = Refusals(platform)
     team.flush_audit.append(refusals.write)
-    entrance = Tracking(server.app, Callers(platform), refusals, partial(record_ended, platform))
+    ended = partial(record_ended, platform)
+    entrance = Tracking(server.app, platform, Callers(platform), refusals, ended)
 
     def post(path: str, key: str) -> Answer:
         headers = {"authorization": f"Bearer {key}", "x-mlflow-workspace": target.project}
         answer = TestClient(entrance).post(f"/mlflow/api/2.0/mlflow/{path}", headers=headers)
         return Answer(answer.is_success, answer.text)
 
-    # Of what MLflow accepts, the platform records only the end of a run.
     outcome = expected(role, target, Role.DEVELOPER, DONE)
-    others = ("runs/create", "runs/delete", "experiments/delete", "registered-models/rename")
-    for path in ("runs/update", *(others if outcome == REFUSED else ())):
+    changes = ("runs/update", "runs/delete", "experiments/delete", "registered-models/rename")
+    # Of a run that MLflow accepts, the platform records only the end.
+    for path in (*changes, *(["runs/create"] if outcome == REFUSED else ())):
         team.attempt(f"{path} {target.project}", role, outcome, partial(post, path))
     assert {workspace for _, workspace in server.asked} <= {"", TEAM}
     assert not team.problems, "\n".join(team.problems)
@@ -353,7 +354,7 @@ def test_ray_job_routes(team: Team, aim: str, monkeypatch: pytest.MonkeyPatch) -
     for method, route in sorted(JOB_ROUTES):
         outcome = expected(role, target, ray_jobs.routes.needs[method, route].role, DONE)
         if "{package}" in route and role == "owner":
-            continue  # a package belongs to no project, and only its job is recorded
+            outcome = DONE  # a package belongs to no project
         path = route.format(job=f"{target.project}-job", protocol="gcs", package="code.zip")
         team.attempt(f"{path} {job}", role, outcome, partial(send, method, path))
     assert not OTHER_NAMES.search(" ".join(dashboard.changes))
