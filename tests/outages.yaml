@@ -83,3 +83,40 @@ tests:
               summary: A replica could not load a model
               runbook: docs/troubleshooting.md#a-new-version-is-not-served
       - {eval_time: 40m, alertname: TondoModelDoesNotLoad, exp_alerts: []}
+
+  - name: Every counter appears with a burst of failures, and its process ends soon after
+    interval: 1m
+    input_series:
+      - {series: 'up{job="ray"}', values: 1x120}
+      - {series: 'ray_tondo_requests_total{route="predict", status="200"}', values: 0+10x120}
+      - {series: 'ray_tondo_requests_total{route="predict", status="500"}', values: _x90 600 stale}
+      - {series: 'ray_tondo_reconcile_actions_total{action="Failure"}', values: _x90 25 stale}
+      - {series: 'ray_tondo_model_cache_total{event="failures"}', values: _x90 1 stale}
+      - {series: 'ray_tondo_degraded_total{level="4"}', values: _x90 7 stale}
+      - {series: 'ray_tondo_refused_total{reason="Overloaded"}', values: _x90 80 stale}
+      - {series: 'ray_tondo_llm_requests_total{model="m", outcome="failed"}', values: _x90 9 stale}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS)
+        eval_time: 92m
+        exp_samples:
+          - {labels: '{alertname="TondoConstantAnswers"}', value: 1}
+          - {labels: '{alertname="TondoControlLoopFails"}', value: 1}
+          - {labels: '{alertname="TondoLanguageModelsFail"}', value: 1}
+          - {labels: '{alertname="TondoModelDoesNotLoad"}', value: 1}
+          - {labels: '{alertname="TondoOverloaded"}', value: 1}
+          - {labels: '{alertname="TondoRequestsFail"}', value: 1}
+          - {labels: '{alertname="TondoSilent"}', value: 1}
+      - expr: ALERTS{alertname!="TondoSilent"}
+        eval_time: 110m
+        exp_samples: []
+
+  - name: A new Prometheus does not take old failures for recent ones
+    interval: 1m
+    input_series:
+      - {series: 'up{job="ray"}', values: _x90 1x30}
+      - {series: 'ray_tondo_requests_total{route="predict", status="200"}', values: _x90 1000+10x30}
+      - {series: 'ray_tondo_requests_total{route="predict", status="500"}', values: _x90 600x30}
+      - {series: 'ray_tondo_reconcile_actions_total{action="Failure"}', values: _x90 25x30}
+    alert_rule_test:
+      - {eval_time: 92m, alertname: TondoRequestsFail, exp_alerts: []}
+      - {eval_time: 92m, alertname: TondoControlLoopFails, exp_alerts: []}

@@ -4,14 +4,77 @@
 groups:
   - name: tondo
     rules:
+      # Ray exports a counter only once it is above zero, and increase() ignores the first sample.
+      # So a series that is new in the window counts in full, unless Prometheus itself is as new.
+      - record: tondo:requests:increase5m
+        expr: >
+          sum by (route, status) (
+            (
+              last_over_time(ray_tondo_requests_total[5m])
+              unless last_over_time(ray_tondo_requests_total[1h] offset 5m)
+              and on () up offset 5m
+            )
+            or increase(ray_tondo_requests_total[5m])
+          )
+      - record: tondo:requests:increase1h
+        expr: >
+          sum by (route, status) (
+            (
+              last_over_time(ray_tondo_requests_total[1h])
+              unless last_over_time(ray_tondo_requests_total[1h] offset 1h)
+              and on () up offset 1h
+            )
+            or increase(ray_tondo_requests_total[1h])
+          )
+      - record: tondo:degraded:increase5m
+        expr: >
+          sum by (level) (
+            (
+              last_over_time(ray_tondo_degraded_total[5m])
+              unless last_over_time(ray_tondo_degraded_total[1h] offset 5m)
+              and on () up offset 5m
+            )
+            or increase(ray_tondo_degraded_total[5m])
+          )
+      - record: tondo:refused:increase5m
+        expr: >
+          sum(
+            (
+              last_over_time(ray_tondo_refused_total[5m])
+              unless last_over_time(ray_tondo_refused_total[1h] offset 5m)
+              and on () up offset 5m
+            )
+            or increase(ray_tondo_refused_total[5m])
+          )
+      - record: tondo:reconcile_actions:increase15m
+        expr: >
+          sum by (action) (
+            (
+              last_over_time(ray_tondo_reconcile_actions_total[15m])
+              unless last_over_time(ray_tondo_reconcile_actions_total[1h] offset 15m)
+              and on () up offset 15m
+            )
+            or increase(ray_tondo_reconcile_actions_total[15m])
+          )
+      - record: tondo:llm_requests:increase10m
+        expr: >
+          sum by (model, outcome) (
+            (
+              last_over_time(ray_tondo_llm_requests_total[10m])
+              unless last_over_time(ray_tondo_llm_requests_total[1h] offset 10m)
+              and on () up offset 10m
+            )
+            or increase(ray_tondo_llm_requests_total[10m])
+          )
+
       - record: tondo:failed_share:5m
         expr: >
-          sum(rate(ray_tondo_requests_total{route=~"predict|infer|features", status=~"5.."}[5m]))
-          / sum(rate(ray_tondo_requests_total{route=~"predict|infer|features"}[5m]))
+          sum(tondo:requests:increase5m{route=~"predict|infer|features", status=~"5.."})
+          / sum(tondo:requests:increase5m{route=~"predict|infer|features"})
       - record: tondo:failed_share:1h
         expr: >
-          sum(rate(ray_tondo_requests_total{route=~"predict|infer|features", status=~"5.."}[1h]))
-          / sum(rate(ray_tondo_requests_total{route=~"predict|infer|features"}[1h]))
+          sum(tondo:requests:increase1h{route=~"predict|infer|features", status=~"5.."})
+          / sum(tondo:requests:increase1h{route=~"predict|infer|features"})
 
       - alert: TondoRequestsFail
         # At 14.4 times the allowed share, the error budget of 30 days lasts two days.
@@ -31,8 +94,8 @@ groups:
 
       - alert: TondoConstantAnswers
         expr: >
-          sum(rate(ray_tondo_degraded_total{level="4"}[5m]))
-          > 0.01 * sum(rate(ray_tondo_requests_total{route="predict"}[5m]))
+          sum(tondo:degraded:increase5m{level="4"})
+          > 0.01 * sum(tondo:requests:increase5m{route="predict"})
         for: 5m
         labels: {severity: page}
         annotations:
@@ -41,8 +104,8 @@ groups:
 
       - alert: TondoOverloaded
         expr: >
-          sum(rate(ray_tondo_refused_total[5m]))
-          > 0.05 * sum(rate(ray_tondo_requests_total{route=~"predict|infer|features"}[5m]))
+          sum(tondo:refused:increase5m)
+          > 0.05 * sum(tondo:requests:increase5m{route=~"predict|infer|features"})
         for: 5m
         labels: {severity: ticket}
         annotations:
@@ -54,7 +117,7 @@ groups:
         expr: >
           increase(ray_tondo_model_cache_total{event="failures"}[15m]) > 0
           or (
-            ray_tondo_model_cache_total{event="failures"} > 0
+            last_over_time(ray_tondo_model_cache_total{event="failures"}[15m]) > 0
             unless last_over_time(ray_tondo_model_cache_total{event="failures"}[1h] offset 15m)
           )
         labels: {severity: ticket}
@@ -71,7 +134,7 @@ groups:
           runbook: docs/troubleshooting.md#a-stream-is-behind
 
       - alert: TondoControlLoopFails
-        expr: increase(ray_tondo_reconcile_actions_total{action="Failure"}[15m]) > 20
+        expr: tondo:reconcile_actions:increase15m{action="Failure"} > 20
         labels: {severity: ticket}
         annotations:
           summary: Actions of the control loop fail again and again
@@ -79,8 +142,8 @@ groups:
 
       - alert: TondoLanguageModelsFail
         expr: >
-          sum by (model) (rate(ray_tondo_llm_requests_total{outcome="failed"}[10m]))
-          > 0.1 * sum by (model) (rate(ray_tondo_llm_requests_total[10m]))
+          sum by (model) (tondo:llm_requests:increase10m{outcome="failed"})
+          > 0.1 * sum by (model) (tondo:llm_requests:increase10m)
         for: 5m
         labels: {severity: ticket}
         annotations:
