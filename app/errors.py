@@ -11,6 +11,7 @@ from tondo.features.errors import (
     DamagedData,
     DefinitionError,
     NotFound,
+    QuotaExceeded,
     TondoError,
     Unavailable,
 )
@@ -30,6 +31,14 @@ class Cancelled(AppError):
 
 class Hidden(NotFound):
     """Not found for this caller, who is not told whether it exists in another project."""
+
+
+class QuotaUsedUp(QuotaExceeded, Conflict):
+    """The project has no room for another training, or for more data."""
+
+
+class QuotaTooSmall(QuotaExceeded, DefinitionError):
+    """The definitions ask for more than the project's quota allows."""
 
 
 class SettingsError(AppError):
@@ -56,6 +65,8 @@ __all__ = [
     "DefinitionError",
     "Hidden",
     "NotFound",
+    "QuotaTooSmall",
+    "QuotaUsedUp",
     "SettingsError",
     "TondoError",
     "Unavailable",

@@ -42,7 +42,15 @@ class DamagedData(FeatureError):
     """Stored data is damaged."""
 
 
-class Unavailable(FeatureError):
+class QuotaExceeded(TondoError):
+    """A project's quota refused the request. Subclasses also have the type that sets the status."""
+
+
+class Transient(Exception):
+    """Marks a failure that may be due to load or an outage, so that a retry may succeed."""
+
+
+class Unavailable(FeatureError, Transient):
     """A store or server did not respond, so its answer is unknown."""
 
 
@@ -50,5 +58,17 @@ class DeadlinePassed(Unavailable):
     """The request's deadline has passed; no further work is started for it."""
 
 
+class Unfinished(Unavailable, DamagedData):
+    """A process that reads a model timed out or was killed, so the model is not known to be sound.
+
+    It is also a DamagedData, so that callers who only need a sound model can catch that alone.
+    """
+
+
 class ValueStateError(FeatureError):
     """One value cannot be computed: its state is ``error``, and other values are not affected."""
+
+
+def is_transient(error: BaseException | None) -> bool:
+    """Whether a retry may succeed. Only the type decides, because messages quote users' text."""
+    return isinstance(error, Transient | TimeoutError | ConnectionError)

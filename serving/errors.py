@@ -2,7 +2,15 @@
 
 from __future__ import annotations
 
-from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, TondoError, Unavailable
+from tondo.features.errors import (
+    BadInput,
+    Conflict,
+    DamagedData,
+    NotFound,
+    QuotaExceeded,
+    TondoError,
+    Unavailable,
+)
 
 
 class ServingError(TondoError):
@@ -48,7 +56,11 @@ class OverItsShare(Overloaded):
     """One model has as many requests in flight as it may have."""
 
 
-class OverQuota(ServingError):
+class TooLargeForQuota(TooLarge, QuotaExceeded):
+    """The request alone exceeds the project's daily quota."""
+
+
+class OverQuota(ServingError, QuotaExceeded):
     """The project's quota has no room for the request, but may have after ``retry_after_s``."""
 
     def __init__(self, what: str, hint: str = "", retry_after_s: int = 1) -> None:
@@ -74,6 +86,7 @@ __all__ = [
     "PackageRefused",
     "ServingError",
     "TooLarge",
+    "TooLargeForQuota",
     "Unauthorized",
     "Unavailable",
     "UnknownModel",

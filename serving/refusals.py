@@ -8,15 +8,13 @@ from collections.abc import Callable, Mapping
 from threading import Lock, Timer
 from typing import NamedTuple
 
-from tondo.features.errors import TondoError
+from tondo.features.errors import QuotaExceeded
 from tondo.serving.errors import Forbidden, Unauthorized
 
 UNKNOWN = "unknown"
 """The actor of a request without known credentials."""
 OTHERS = "others"
 """The path under which a caller's requests are counted once there are too many different ones."""
-_QUOTA = "(Quota/"
-"""Quota errors have different types, for their statuses, but all of them cite the quota."""
 _MOST_PER_CALLER = 500
 _LONGEST = 1_000
 _RETRY_S = 30.0
@@ -40,9 +38,7 @@ WriteRefusals = Callable[[Mapping[Refusal, int]], object]
 
 def is_denial(error: BaseException) -> bool:
     """Whether an error means missing credentials, a missing permission or a used-up quota."""
-    if isinstance(error, Unauthorized | Forbidden):
-        return True
-    return isinstance(error, TondoError) and _QUOTA in error.what
+    return isinstance(error, Unauthorized | Forbidden | QuotaExceeded)
 
 
 class RefusalBuffer:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tondo.app.control.own_monitors import is_own
 from tondo.app.control.quotas import quotas_of
 from tondo.app.control.resources import Resource
-from tondo.app.errors import DefinitionError
+from tondo.app.errors import QuotaTooSmall
 from tondo.features.definitions import Source
 from tondo.serving.inputs.policy import USUAL_TIER
 
@@ -46,11 +46,11 @@ class _Excess:
 
 
 def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
-    """Raises DefinitionError if a change adds something to a project that has enough of it."""
+    """Raises QuotaTooSmall if a change adds something to a project that has enough of it."""
     former = _amounts(list(before))
     for excess in _excesses(after):
         if excess.count > former[excess.project, excess.what]:
-            raise DefinitionError(
+            raise QuotaTooSmall(
                 f"project {excess.project} may have {excess.limit:,} {excess.what} "
                 f"({excess.address}), but would have {excess.count:,}",
                 "Delete unused ones, or ask an operator to raise the quota.",
@@ -58,13 +58,13 @@ def check_limits(before: Iterable[Resource], after: Sequence[Resource]) -> None:
 
 
 def check_tiers(before: Iterable[Resource], after: Sequence[Resource]) -> None:
-    """Raises DefinitionError if a project becomes more important than a quota allows."""
+    """Raises QuotaTooSmall if a project becomes more important than a quota allows."""
     former = _tiers(before)
     quotas = [resource for resource in after if resource.kind == "Quota"]
     for name, tier in _tiers(after).items():
         for address, quota in quotas_of(quotas, name).items():
             if quota.tier is not None and tier < min(quota.tier, former.get(name, 4)):
-                raise DefinitionError(
+                raise QuotaTooSmall(
                     f"project {name} may have tier {quota.tier} at best ({address}), not {tier}",
                     f"Set tier: {quota.tier} in project.yaml, or ask an operator.",
                 )

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.control.data_quotas import Addition, DataQuotas, data_quotas_of, refusal_of
-from tondo.app.errors import Conflict
+from tondo.app.errors import QuotaUsedUp
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import UsageMeter
 from tondo.features.durations import SECOND
@@ -51,7 +51,7 @@ class StorageQuota:
             usage = meter.measure(self.project)
             refusal = refusal_of(self.quotas, self.project, usage, addition, usage.at)
         if refusal is not None:
-            raise Conflict(refusal.what, f"{refusal.hint} Nothing was added.")
+            raise QuotaUsedUp(refusal.what, f"{refusal.hint} Nothing was added.")
 
     def check_tables(self, tables: Iterable[pa.Table]) -> None:
         """Refuses rows that do not fit into the lake."""

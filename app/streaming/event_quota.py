@@ -20,11 +20,11 @@ from tondo.app.control.data_quotas import (
     data_quotas_of,
     refusal_of,
 )
-from tondo.app.errors import Conflict, TondoError, Unavailable
+from tondo.app.errors import QuotaUsedUp, TondoError, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import UsageMeter
 from tondo.features.durations import MINUTE, SECOND
-from tondo.serving.errors import OverQuota, TooLarge
+from tondo.serving.errors import OverQuota, TooLargeForQuota
 
 _MAX_AGE = 5 * SECOND
 _MAX_AGE_TO_REFUSE = SECOND
@@ -154,4 +154,4 @@ def _error_of(refusal: Refusal) -> TondoError:
     hint = f"{refusal.hint} No event was appended."
     if refusal.wait_s:
         return OverQuota(refusal.what, hint, refusal.wait_s)
-    return (TooLarge if refusal.is_too_large else Conflict)(refusal.what, hint)
+    return (TooLargeForQuota if refusal.is_too_large else QuotaUsedUp)(refusal.what, hint)

@@ -13,7 +13,7 @@ import pytest
 import tondo as api
 from tests.conftest import Tondo
 from tondo.app.control import runs
-from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, TondoError
+from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, QuotaUsedUp, TondoError
 from tondo.app.lifecycle.audit import NOW, changes, changes_since, verify
 from tondo.app.operations.audit_entries import outcome_in
 from tondo.app.platform import change_record
@@ -54,7 +54,8 @@ def outcomes(platform: Platform, of: str = "") -> list[tuple[str, str]]:
         (BadInput("no such column"), "failed"),
         (ValueError("anything"), "failed"),
         (Forbidden("not an owner"), "refused"),
-        (Conflict("project shop is full (Quota/teams)"), "refused"),
+        (QuotaUsedUp("project shop is full"), "refused"),
+        (Conflict("no column is named (Quota/teams)"), "failed"),
         (Cancelled("by ann"), "cancelled"),
         (KeyboardInterrupt(), "cancelled"),
     ],
