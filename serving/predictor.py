@@ -338,6 +338,12 @@ class Predictor:
             if name in self._loaded.refused:
                 hint = "Run: tondo status"
                 raise DidNotLoad(f"model {name!r} did not load", hint) from None
+            # 404, not 503: only a training or a rollout helps, and a retry does not.
+            if (policy := self.policies.get(name)) is not None and not policy.chain:
+                what = f"model {name!r} is not served: its deployment has no version ready yet"
+                raise UnknownModel(
+                    what, "To see what it is waiting for, run: tondo status"
+                ) from None
             hint = near_names(name, list(self._loaded.models))
             raise UnknownModel(f"model {name!r} is not served", hint) from None
         if version and version != str(desired.version):

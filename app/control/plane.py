@@ -18,9 +18,16 @@ from tondo.app.control.definitions import library_of
 from tondo.app.control.deployment import Deployment
 from tondo.app.control.experiments import Experiments
 from tondo.app.control.ownership import SERVED_KINDS, projects_by_subject
-from tondo.app.control.policies import policies_of, projects_in
+from tondo.app.control.policies import policies_of, projects_in, served_models
 from tondo.app.control.production import held, was_champion
-from tondo.app.control.progress import VALIDATING, Candidate, Verdict, progress_of, status_of
+from tondo.app.control.progress import (
+    PENDING,
+    VALIDATING,
+    Candidate,
+    Verdict,
+    progress_of,
+    status_of,
+)
 from tondo.app.control.reconcile import (
     Action,
     Desired,
@@ -197,7 +204,7 @@ class ControlPlane:
         observed = self._observed(stored, deployments)
         desired = Desired(
             deployments,
-            services=services_digest(services, self._policies(), self._projects()),
+            services=services_digest(services, self._policies(observed.pushed), self._projects()),
             actors=wanted_actors(library, self.caches, self.world.apart()),
             # Of two deployments of a model, the first by name counts.
             own=self._scales.own({d.model: d.replicas for d in deployments[::-1]}, observed.own),
@@ -330,7 +337,7 @@ class ControlPlane:
         splits = tuple(served.split for served in action.models if served.split is not None)
         digest = services_digest(last.services, last.policies, last.projects)
         same = (last.models, last.splits, digest) == (models, splits, action.services)
-        generation, policies = last.generation + 1, self._policies()
+        generation, policies = last.generation + 1, self._policies(action.models)
         new = DesiredState(models, services, generation, policies, splits, self._projects())
         state = last if same else new
         # Saved before the push, so that a replica that starts now reads the new state.
@@ -352,10 +359,13 @@ class ControlPlane:
     def _projects(self) -> Mapping[str, str]:
         return projects_by_subject(self.catalog.resources(*SERVED_KINDS))
 
-    def _policies(self) -> tuple[ServingPolicy, ...]:
+    def _policies(self, served: Iterable[Served]) -> tuple[ServingPolicy, ...]:
         kinds = ("Chain", "Deployment", "Project")
-        resources = [s.resource for kind in kinds for s in self.catalog.list(kind)]
-        return (*policies_of(resources), *chain_policies(resources))
+        stored = [each for kind in kinds for each in self.catalog.list(kind)]
+        resources = [each.resource for each in stored]
+        stalled = served_models(each.resource for each in stored if _is_stalled(each))
+        waiting = stalled.keys() - {each.model for each in served}
+        return (*policies_of(resources, waiting), *chain_policies(resources))
 
     def _model(self, served: Served, known: DesiredModel | None) -> DesiredModel:
         """The model to push. What is ``known`` of its package is not looked up again."""
@@ -381,6 +391,15 @@ def services_digest(
     """A digest of the feature services, the serving policies and the projects of served names."""
     content = [list(services), [asdict(policy) for policy in policies], dict(projects or {})]
     return hashlib.sha256(canonical(content)).hexdigest()[:16]
+
+
+def _is_stalled(stored: Stored) -> bool:
+    """Whether a deployment has no version, or one that was refused or could not be checked.
+
+    One whose version is merely being checked is about to be pushed anyway.
+    """
+    status = stored.status
+    return status.phase == PENDING or bool((status.detail.get("verdict") or {}).get("refused"))
 
 
 def _deployment(stored: Stored, projects: Mapping[str, ProjectSpec], spent: Spent) -> Deployment:

@@ -17,8 +17,13 @@ from tondo.serving.arms.split import CANARY, SHADOW
 from tondo.serving.inputs.policy import ServingPolicy
 
 
-def policies_of(resources: Iterable[Resource]) -> tuple[ServingPolicy, ...]:
-    """The policies of all models with other than default settings, by name."""
+def policies_of(
+    resources: Iterable[Resource], waiting: Collection[str] = ()
+) -> tuple[ServingPolicy, ...]:
+    """The policies of all models with other than default settings, by name.
+
+    Models that are ``waiting`` for a version have one too, which tells replicas that they exist.
+    """
     resources = list(resources)
     projects = projects_in(resources)
     policies = (
@@ -33,7 +38,7 @@ def policies_of(resources: Iterable[Resource]) -> tuple[ServingPolicy, ...]:
         )
         for model, (resource, spec) in sorted(deployed_models(resources).items())
     )
-    return tuple(policy for policy in policies if not policy.is_usual)
+    return tuple(policy for policy in policies if not policy.is_usual or policy.model in waiting)
 
 
 def projects_in(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
