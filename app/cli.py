@@ -52,6 +52,7 @@ from tondo.app.surface import (
 )
 from tondo.app.surface.output import note
 from tondo.app.surface.session import new_session
+from tondo.features.errors import is_transient
 from tondo.features.extras import install_hint
 
 DONE, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
@@ -145,7 +146,8 @@ def main() -> None:
     """Runs the command line and ends the process with its exit code."""
     entry_point.is_command = True
     gc.freeze()  # imported objects live until exit: the collector can skip them
-    sys.exit(run(sys.argv[1:]))
+    entry_point.is_background = sys.argv[1:2] == [entry_point.BACKGROUND]
+    sys.exit(run(sys.argv[2 if entry_point.is_background else 1 :]))
 
 
 @cache
@@ -168,7 +170,8 @@ def run(arguments: Sequence[str]) -> int:
     except Exception as error:
         if debug:
             traceback.print_exc()
-        return _report(error)
+        code = _report(error)
+        return os.EX_TEMPFAIL if entry_point.is_background and is_transient(error) else code
     except KeyboardInterrupt:
         _print_error("interrupted", "")
         return INTERRUPTED

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 import pyarrow as pa
 
-from tondo.features.errors import BadInput, TondoError
+from tondo.features.errors import BadInput, TondoError, Unavailable
 from tondo.features.fingerprint import covers
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ServicePlan
@@ -78,7 +78,8 @@ def measure_champion(
 ) -> Comparison:
     """Measures the champion on the candidate's test rows, with the features that it learned.
 
-    ``join`` is needed if the candidate's features have another meaning.
+    ``join`` is needed if the candidate's features have another meaning. Raises Unavailable
+    after a timeout or an outage, which must not become the gates' decision.
     """
     if champion is None:
         return Comparison()
@@ -93,6 +94,10 @@ def measure_champion(
         if items is not None:
             items = _their_features(items, dataset.plan, champion.plan, join)
         score = judged(champion, items).predict(champion.prepare_table(rows))
+    except Unavailable as error:
+        raise type(error)(
+            f"the champion could not be measured: {error.what}", error.hint
+        ) from error
     except TondoError as error:
         return Comparison(problem=error.what)
     if theirs != ours:  # the classes of other training rows

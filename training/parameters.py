@@ -9,11 +9,11 @@ from typing import Any
 
 import orjson
 
-from tondo.features.errors import BadInput, DamagedData
+from tondo.features.errors import BadInput, DamagedData, Unfinished
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import digest_of
 from tondo.training.canvas import CanvasModel
-from tondo.training.package.child import ask_child
+from tondo.training.package.child import ask_child, with_retries
 from tondo.training.trainers.settings import DEFAULTS, parameters_at, settings_of
 
 _TREES = ("xgboost", "lightgbm")
@@ -63,8 +63,11 @@ def _check_towers(model: CanvasModel, settings: Mapping[str, Any]) -> None:
 
 @lru_cache(maxsize=1024)
 def _problem(framework: str, parameters: str) -> DamagedData | None:
+    function = f"tondo.training.trainers.{framework}:try_parameters"
     try:
-        ask_child(f"tondo.training.trainers.{framework}:try_parameters", parameters)
+        with_retries(lambda: ask_child(function, parameters))
+    except Unfinished as error:  # raised, so that it is not cached
+        raise Unfinished(f"the parameters could not be checked: {error.what}", error.hint) from None
     except DamagedData as error:
         return error.with_traceback(None)
     return None

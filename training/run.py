@@ -32,6 +32,7 @@ from tondo.training.evaluation_page import measured, page_numbers, write_numbers
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap
 from tondo.training.package import Package, validate_in_child
+from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_of
 from tondo.training.plots import plot_evaluation
 from tondo.training.progress import Progress, Report, silent
@@ -124,9 +125,8 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     stepper = Stepper(context, inputs.caching, ports.elsewhere)
     stepper.run_until("assemble")
     package: Package = stepper.outputs["assemble"].value
-    validation = stepper.once(
-        "validate", [package.digest], lambda: validate_in_child(package.path, package.digest)
-    )
+    validate = partial(validate_in_child, package.path, package.digest)
+    validation = stepper.once("validate", [package.digest], lambda: with_retries(validate))
     stepper.run_until("evaluate")
     dataset, fitted, _, evaluation = (stepper.outputs[name].value for name in STEPS)
     foreign = _foreign(model, dataset)
@@ -143,7 +143,9 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     if inputs.champion and foreign:
         comparison = Comparison(problem=foreign)
     else:
-        comparison = measure_champion(package, dataset, inputs.champion, inputs.join)
+        comparison = with_retries(
+            lambda: measure_champion(package, dataset, inputs.champion, inputs.join)
+        )
     decision = decide(
         evaluation.numbers(),
         comparison.champion,

@@ -42,7 +42,7 @@ class Alert:
     """
 
     resource: str
-    kind: AlertKind | OutageKind | AutomationKind | Literal["check", "erasure", "rule"]
+    kind: AlertKind | OutageKind | AutomationKind | Literal["check", "erasure", "job", "rule"]
     text: str
     hint: str = ""
     version: int = 0

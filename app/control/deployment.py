@@ -34,7 +34,7 @@ from tondo.app.control.progress import (
     Verdict,
     enter,
 )
-from tondo.app.control.retries import backoff, is_timeout
+from tondo.app.control.retries import backoff
 from tondo.app.control.rollout import Decision, Next, Stage, Stop, decide, stage_at
 from tondo.app.control.specs import RolloutSpec
 from tondo.app.errors import Conflict
@@ -131,7 +131,7 @@ def _validated(deployment: Deployment, progress: Progress, target: Candidate, no
     if verdict is None:
         return progress
     name, still = f"version {target.version}", _still(progress.serving)
-    if verdict.again and is_timeout(verdict.refused):
+    if verdict.transient:
         message = f"{name} could not be checked and will be retried: {verdict.refused}{still}"
         return _timed_out(deployment.name, progress, message, now)
     if verdict.refused:
@@ -174,7 +174,7 @@ def _timed_out(name: str, progress: Progress, message: str, now: int) -> Progres
 def _pause(progress: Progress) -> int:
     """The wait (µs) before a retry. Asking a gate is cheap, but loading adds to the load."""
     assert progress.verdict is not None
-    is_costly = is_timeout(progress.verdict.refused)
+    is_costly = progress.verdict.transient
     return backoff(progress.retries, _RETRY, _LONGEST_PAUSE) if is_costly else _RETRY
 
 
@@ -221,9 +221,7 @@ def _beside(
             return _loaded_later(deployment.name, progress, problem, refused, now, timeout)
         return _in_stage(progress, target, stage, now)
     if refused:
-        return taken_back(
-            deployment.name, progress, Verdict(refused, again=is_timeout(refused)), now
-        )
+        return taken_back(deployment.name, progress, refused, now)
     if replicas is None:
         return progress
     evidence, since = _observed(deployment, replicas, stage)
@@ -306,7 +304,7 @@ def _staged(
 
 
 def _loaded_later(
-    name: str, progress: Progress, problem: str, refused: str, now: int, timeout: int
+    name: str, progress: Progress, problem: str, refused: Verdict | None, now: int, timeout: int
 ) -> Progress:
     """Waits for the replicas, unless one refused the target or the time is over.
 
@@ -318,8 +316,8 @@ def _loaded_later(
         return replace(progress, operator_message=problem, since=now)
     if not refused and now - progress.since < timeout:
         return replace(progress, operator_message=problem)
-    why = refused or f"not loaded in time: {problem}"
-    return taken_back(name, progress, Verdict(why, again=is_timeout(why)), now)
+    late = Verdict(f"not loaded in time: {problem}", again=True, transient=True)
+    return taken_back(name, progress, refused or late, now)
 
 
 OUTAGES = ("Serve does not answer", "no replica is up")
@@ -356,7 +354,7 @@ def _kept(
         return enter(progress, VALIDATING, now, f"checking version {target.version}")
     problem, refused = _loading(deployment.model, target, replicas)
     if problem:
-        why = f"{problem}: {refused}" if refused else problem
+        why = f"{problem}: {refused.refused}" if refused else problem
         message = f"predictions may be slow or refused: {why}"
         return enter(progress, DEGRADED, now, message, operator_message=problem)
     troubles = (replica[deployment.model].reason for replica in replicas or ())
@@ -369,18 +367,21 @@ _RETRY, _LONGEST_PAUSE = 60_000_000, 900_000_000
 _LOOK = 5_000_000
 
 
-def _loading(name: str, candidate: Candidate, replicas: Replicas) -> tuple[str, str]:
+def _loading(name: str, candidate: Candidate, replicas: Replicas) -> tuple[str, Verdict | None]:
     """Why not every replica serves the candidate under this name, and why one refused it."""
     if replicas is None:
-        return OUTAGES[0], ""
+        return OUTAGES[0], None
     if not replicas:
-        return OUTAGES[1], ""
+        return OUTAGES[1], None
     slots = [replica.get(name) for replica in replicas]
     others = [slot for slot in slots if slot is None or not slot.serves(candidate)]
-    reasons = [slot.reason for slot in others if slot is not None and slot.reason]
+    failed = [slot for slot in others if slot is not None and slot.reason]
     ready = len(slots) - len(others)
     problem = f"{ready} of {len(slots)} replicas serve it" if others else ""
-    return problem, next(iter(reasons), "")
+    if not failed:
+        return problem, None
+    worst = min(failed, key=lambda slot: slot.transient)
+    return problem, Verdict(worst.reason, again=worst.transient, transient=worst.transient)
 
 
 def _still(serving: Candidate | None) -> str:

@@ -11,11 +11,22 @@ from tondo.app.control.resources import Resource
 
 ONLINE_STORE, PREDICTORS = "Platform/online-store", "Platform/predictors"
 CATALOG, FRONT_DOOR, DISK = "Platform/catalog", "Platform/front-door", "Platform/disk"
+MAINTENANCE, SNAPSHOTS = "Platform/maintenance", "Platform/snapshots"
 SERVICES = "Platform/services"
 """What alerts call the parts that are no resources."""
 CHECKS = "Platform/checks"
 """The resource name in alerts about the control loop's checks."""
-PARTS = (ONLINE_STORE, PREDICTORS, CATALOG, FRONT_DOOR, DISK, SERVICES, CHECKS)
+PARTS = (
+    ONLINE_STORE,
+    PREDICTORS,
+    CATALOG,
+    FRONT_DOOR,
+    DISK,
+    SERVICES,
+    CHECKS,
+    MAINTENANCE,
+    SNAPSHOTS,
+)
 KINDS = get_args(OutageKind)
 _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
     "door": (FRONT_DOOR, "door", "No request is answered until it is back. Run: tondo status"),

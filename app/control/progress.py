@@ -32,7 +32,8 @@ class Verdict:
 
     If it passed with a ``hint``, some of its features are not online yet. ``unfamiliar`` names
     inputs that are not like those it has learned from. ``answers`` is the kind of the version's
-    answers if they have several numbers.
+    answers if they have several numbers. ``transient`` means that a timeout or an outage kept the
+    version from being checked or loaded.
     """
 
     refused: str = ""
@@ -40,6 +41,7 @@ class Verdict:
     again: bool = False
     answers: str = ""
     unfamiliar: str = ""
+    transient: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +49,8 @@ class Slot:
     """One replica's report on one model.
 
     ``evidence`` is what it observed about the model's versions, if several answer, ``generation``
-    that of the state that it serves.
+    that of the state that it serves. ``transient`` says that the ``reason`` is a timeout or an
+    outage.
     """
 
     version: int | None
@@ -56,6 +59,7 @@ class Slot:
     reason: str = ""
     evidence: Mapping[str, Any] = field(default_factory=dict)
     generation: int = 0
+    transient: bool = False
 
     def serves(self, candidate: Candidate) -> bool:
         """Whether the replica is ready to answer with this version."""
@@ -174,6 +178,8 @@ def _detail(progress: Progress) -> dict[str, Any]:
     """Progress as JSON-able data."""
     is_timed = progress.stage >= 0 or (progress.phase == VALIDATING and progress.began)
     verdict = progress.verdict and asdict(progress.verdict)
+    # Beside the verdict, in which earlier releases accept no unknown field.
+    is_transient = verdict.pop("transient") if verdict else False
     if verdict:
         del verdict["answers"]
         if not verdict["unfamiliar"]:
@@ -189,6 +195,7 @@ def _detail(progress: Progress) -> dict[str, Any]:
         **({"began": progress.began} if is_timed else {}),
         **({"paused": progress.phase} if progress.paused else {}),
         **({"counts": progress.counts} if progress.counts else {}),
+        **({"transient": True} if is_transient else {}),
         **({"retries": progress.retries} if progress.retries else {}),
     }
 
@@ -206,7 +213,7 @@ def progress_of(status: Status) -> Progress:
         target=_candidate(detail.get("target")),
         serving=_candidate(detail.get("serving")),
         previous=_candidate(detail.get("previous")),
-        verdict=Verdict(**verdict) if verdict else None,
+        verdict=Verdict(**verdict, transient="transient" in detail) if verdict else None,
         since=int(detail.get("since", 0)),
         message=ready.message if ready else "",
         operator_message=ready.operator_message if ready else "",

@@ -8,6 +8,7 @@ from typing import Any
 
 from tondo.app.control.catalog import Catalog, Put
 from tondo.app.control.resources import Condition, Resource, Status, Stored, make
+from tondo.features.errors import is_transient
 from tondo.training.gallery import ModelVersion
 
 PENDING, RUNNING, SUCCEEDED = "Pending", "Running", "Succeeded"
@@ -23,6 +24,11 @@ def run_status(phase: str, message: str, now: int, detail: Mapping[str, Any]) ->
     done = Condition("Done", phase not in OPEN, phase, message, at=now)
     good = Condition("Succeeded", is_good, phase, message, at=now)
     return Status(1, phase, (done, good), {**detail, "at": now})
+
+
+def failure_detail(error: BaseException) -> dict[str, Any]:
+    """What the status of a failed run says about its error: whether a retry may succeed."""
+    return {"transient": True} if is_transient(error) else {}
 
 
 def record(

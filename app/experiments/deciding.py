@@ -11,14 +11,16 @@ from tondo.app.control.policies import deployment_of
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.specs import ExperimentSpec
 from tondo.app.control.trials import course_in
-from tondo.app.errors import BadInput, Conflict
+from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.experiments.comparing import LEAST
 from tondo.app.experiments.report import measured, units_by_arm, why_broken
 from tondo.app.experiments.statistics import Floats, mean_of
 from tondo.app.experiments.study import study_of
 from tondo.app.models.gallery import move_alias
+from tondo.app.platform import entry_point
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.job_records import clear_record
 from tondo.features.naming import did_you_mean
 
 Data = dict[str, Any]
@@ -75,16 +77,28 @@ def adapt(platform: Platform, name: str) -> Data:
 
     Nothing changes while an arm has few units. Raises Conflict if the assignment is broken.
     """
+    adapted = _adapt(platform, name)
+    clear_record(platform.home, "experiment", platform.called("Experiment", name))
+    return adapted
+
+
+def _adapt(platform: Platform, name: str) -> Data:
     study = study_of(platform, name, None)
-    answers = study.exposures(platform.lake())
+    arms, shares = [arm.name for arm in study.spec.arms], study.course.shares(study.spec)[-1][1]
+    unchanged = {"experiment": name, "shares": dict(zip(arms, shares, strict=True)), "best": {}}
+    try:
+        answers = study.exposures(platform.lake())
+    except NotFound:
+        if entry_point.is_background:  # an experiment without requests deserves no alert
+            return unchanged
+        raise
     broken = why_broken(study, answers, units_by_arm(study, answers))
     if broken:
         raise Conflict(broken, f"See tondo experiment report {name}.")
-    metric, arms = study.spec.metrics[0], [arm.name for arm in study.spec.arms]
+    metric = study.spec.metrics[0]
     values = measured(platform, study, answers, metric)
-    shares = study.course.shares(study.spec)[-1][1]
     if min(len(each.unit) for each in values) < LEAST:
-        return {"experiment": name, "shares": dict(zip(arms, shares, strict=True)), "best": {}}
+        return unchanged
     means, errors = np.array([mean_of(each.value, each.weight) for each in values]).T
     best = best_probabilities(means if metric.better == "higher" else -means, errors)
     after = (adapted_shares(best) * sum(shares)).tolist()

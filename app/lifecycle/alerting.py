@@ -27,6 +27,7 @@ from tondo.app.control.runs import OPEN
 from tondo.app.control.service_levels import RECENT, WINDOW
 from tondo.app.lifecycle.alert_delivery import Delivery, alert_data, delivery_states
 from tondo.app.lifecycle.background_check import BackgroundCheck, Timing, refresh
+from tondo.app.lifecycle.background_jobs import job_alerts
 from tondo.app.lifecycle.check_ledger import CheckLedger
 from tondo.app.lifecycle.data_alerts import skew_alerts, stale_alerts
 from tondo.app.lifecycle.expected_data import expectation_alerts
@@ -54,6 +55,7 @@ class Alerting:
         self._clock = platform.clock
         self._started = platform.clock.now()
         self._catalog = catalog
+        self._home = platform.home
         self._levels = LevelLedger(platform.home.levels)
         self._book = AlertBook(platform.home.alerts)
         self._ledger = CheckLedger(platform.home.alert_checks, self._exists)
@@ -78,6 +80,7 @@ class Alerting:
             "budget": partial(self._budgets, now),
             "training": partial(training_alerts, catalog, now),
             "materialization": partial(materialization_alerts, catalog, now),
+            "job": partial(job_alerts, self._home),
             **{name: partial(self._latest, name) for name in self._background},
         }
         self._note({name: _findings(check) for name, check in checks.items()})

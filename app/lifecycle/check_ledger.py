@@ -25,6 +25,7 @@ _CHECKED: Mapping[str, str] = {
     "service": "the gateway and the MLflow server",
     "door": "the HTTP port",
     "drift": "drift",
+    "job": "background jobs",
     "materialization": "scheduled materializations",
     "replicas": "replicas",
     "rollout": "rollouts",

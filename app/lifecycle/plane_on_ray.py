@@ -28,12 +28,14 @@ from tondo.app.control.progress import Replica, Slot
 from tondo.app.control.service_levels import WINDOW, is_spent
 from tondo.app.errors import Unavailable
 from tondo.app.lifecycle.alerting import Alerting
+from tondo.app.lifecycle.background_jobs import BackgroundJobs
 from tondo.app.lifecycle.chores import Adaptations, Chores, Monitors, Rollouts, end_lost_runs
 from tondo.app.lifecycle.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
 from tondo.app.lifecycle.head import haproxy_binary
 from tondo.app.lifecycle.outages import Outages
 from tondo.app.lifecycle.replica import build_replica
 from tondo.app.lifecycle.schedules import Schedules
+from tondo.app.lifecycle.training_retries import TrainingRetries
 from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models.training import begin_once, start
 from tondo.app.models.validation import PackageValidator
@@ -43,7 +45,9 @@ from tondo.app.monitoring.served_rows import keep_inputs
 from tondo.app.monitoring.takeover import unfamiliar_inputs
 from tondo.app.platform.cluster import NAMESPACE, Cluster, actor_names
 from tondo.app.platform.compose import Platform, platform_at
-from tondo.app.platform.jobs import failure, forget, open_jobs, submit
+from tondo.app.platform.entry_point import BACKGROUND
+from tondo.app.platform.job_outcomes import Outcome, outcome
+from tondo.app.platform.jobs import forget, open_jobs, submit
 from tondo.app.platform.other_nodes import Follower, Publisher, disown, keep, without_home
 from tondo.app.platform.work import Desk
 from tondo.app.rules.happenings import Registry
@@ -120,15 +124,17 @@ def _chores(
 ) -> Chores:
     clock = platform.clock
     upkeep, alerting = platform.settings.lake.maintain_s * SECOND, Alerting(platform, catalog)
+    ray_jobs, needs_snapshot = RayJobs(platform), partial(_needs_snapshot, platform)
+    jobs = BackgroundJobs(platform, catalog, ray_jobs, needs_snapshot)
     monitors = Monitors(catalog, clock, partial(check_monitors, platform))
-    adaptations = Adaptations(catalog, clock, partial(adapt_experiment, platform))
+    adaptations = Adaptations(catalog, clock, partial(jobs.start, "experiment"))
     schedules = Schedules(platform, catalog, partial(start, platform))
     rules = make_rules(platform, catalog, gallery, partial(begin_once, platform))
     return Chores(
         clock,
         {
-            "MaintainLake": (upkeep, partial(maintain_lake, platform)),
-            "TakeSnapshot": (10 * MINUTE, partial(take_snapshot, platform)),
+            "MaintainLake": (upkeep, partial(jobs.start, "maintain")),
+            "TakeSnapshot": (10 * MINUTE, lambda: needs_snapshot() and jobs.start("snapshot")),
             "EndLostRun": (_OFTEN, partial(end_lost_runs, platform, catalog)),
             "CheckMonitor": (_OFTEN, monitors),
             "CheckServed": (
@@ -136,9 +142,11 @@ def _chores(
                 RegularChecks(platform, catalog, partial(check_served, platform)),
             ),
             "AdaptExperiment": (_OFTEN, adaptations),
-            "CheckRollout": (MINUTE, Rollouts(catalog, clock, partial(check_rollout, platform))),
+            "CheckRollout": (MINUTE, Rollouts(catalog, clock, partial(jobs.start, "rollout"))),
+            "RetryJob": (_OFTEN, jobs),
             "BeginRun": (_OFTEN, schedules),
-            "Materialize": (_OFTEN, ViewSchedules(catalog, clock, RayMaterializations(platform))),
+            "RetryRun": (_OFTEN, TrainingRetries(platform, catalog, partial(begin_once, platform))),
+            "Materialize": (_OFTEN, ViewSchedules(catalog, clock, RayMaterializations(ray_jobs))),
             "ReadOutcomes": (_OFTEN, partial(read_outcomes, platform, levels)),
             "KeepInputs": (5 * MINUTE, partial(keep_inputs, platform)),
             "RemoveOldWork": (HOUR, Desk(platform.home.work).tidy),
@@ -151,64 +159,56 @@ def _chores(
     )
 
 
-def maintain_lake(platform: Platform) -> bool:
-    """Starts a lake maintenance job, unless one is running; returns whether it did."""
-    return _start_alone(platform, "maintain", "lake", ["lake", "maintain"])
-
-
-def take_snapshot(platform: Platform) -> bool:
-    """Starts the job for the daily outage snapshot if that is due; returns whether it did."""
-    if platform.cluster() is None or not is_due(platform, platform.library()):
-        return False
-    return _start_alone(platform, "snapshot", "outages", ["features", "snapshot"])
+def _needs_snapshot(platform: Platform) -> bool:
+    return platform.cluster() is not None and is_due(platform, platform.library())
 
 
 def check_monitors(platform: Platform, monitors: Sequence[str]) -> bool:
     """Starts the job that checks monitors, unless one is running; returns whether it did."""
     first, *others = monitors
     also = [f"--also={name}" for name in others]
-    return _start_alone(platform, "monitor", first, ["monitor", "check", first, "--act", *also])
+    return RayJobs(platform).start("monitor", first, ["monitor", "check", first, "--act", *also])
 
 
 def check_served(platform: Platform, service: str) -> bool:
     """Starts the job that recomputes served features, unless one is running; returns whether."""
-    return _start_alone(platform, "check", service, ["features", "check", service])
+    return RayJobs(platform).start("check", service, ["features", "check", service])
 
 
-def check_rollout(platform: Platform, name: str) -> bool:
-    """Starts the job that compares outcomes in a rollout, unless one is running; says whether."""
-    return _start_alone(platform, "rollout", name, ["rollout", "check", name])
+@dataclass(frozen=True, slots=True)
+class RayJobs:
+    """Implements Jobs with Ray jobs of low priority."""
 
+    platform: Platform
 
-def adapt_experiment(platform: Platform, name: str) -> bool:
-    """Starts the job that adapts an experiment, unless one is running; returns whether it did."""
-    return _start_alone(platform, "experiment", name, ["experiment", "adapt", name])
+    def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
+        """Starts a job, unless one of its kind is running; returns whether it did."""
+        cluster, name = self.platform.cluster(), f"{kind}-{subject}"
+        if cluster is None or any(job.startswith(f"{kind}-") for job in open_jobs(cluster)):
+            return False
+        forget(cluster, name)  # Ray keeps the record of each job for ever, and reads them all
+        submit(cluster, name, [BACKGROUND, *command], {"for": subject}, niceness=10)
+        return True
+
+    def outcome(self, kind: str, subject: str) -> Outcome | None:
+        """How the last such job ended; None if it has not."""
+        cluster = self.platform.cluster()
+        return None if cluster is None else outcome(cluster, f"{kind}-{subject}")
 
 
 @dataclass(frozen=True, slots=True)
 class RayMaterializations:
     """Implements Materializations: one job at a time."""
 
-    platform: Platform
+    jobs: RayJobs
 
     def start(self, view: str) -> bool:
         """Starts the job for a view, unless another one is running; returns whether it did."""
-        return _start_alone(self.platform, "materialize", view, ["features", "materialize", view])
+        return self.jobs.start("materialize", view, ["features", "materialize", view])
 
-    def failure(self, view: str) -> str | None:
-        """Why the last job for a view failed; "" if it succeeded, None if it has not ended."""
-        cluster = self.platform.cluster()
-        return None if cluster is None else failure(cluster, f"materialize-{view}")
-
-
-def _start_alone(platform: Platform, kind: str, subject: str, command: list[str]) -> bool:
-    """Starts a job, unless one of its kind is running; returns whether it did."""
-    cluster, name = platform.cluster(), f"{kind}-{subject}"
-    if cluster is None or any(job.startswith(f"{kind}-") for job in open_jobs(cluster)):
-        return False
-    forget(cluster, name)  # Ray keeps the record of each job for ever, and reads them all
-    submit(cluster, name, command, {"for": subject}, niceness=10)
-    return True
+    def outcome(self, view: str) -> Outcome | None:
+        """How the last job for a view ended; None if it has not."""
+        return self.jobs.outcome("materialize", view)
 
 
 def read_outcomes(platform: Platform, levels: LevelLedger) -> None:
@@ -250,9 +250,12 @@ class RayWorld:
         """The models that every replica serves; None if Serve does not answer."""
         replicas: Any = _answer(predictors.replica_statuses, self._places, _STATUS_SECONDS) or ()
         fields = ("serving", "digest", "ready", "reason", "evidence", "generation")
-        return [
-            {m["name"]: Slot(*(m[f] for f in fields)) for m in each} for each in replicas
-        ] or None
+
+        def slot(model: Mapping[str, Any]) -> Slot:
+            # During an upgrade, replicas of the previous release do not report the last field.
+            return Slot(*[*(model[name] for name in fields), model.get("transient", False)])
+
+        return [{model["name"]: slot(model) for model in each} for each in replicas] or None
 
     def push(self, state: DesiredState) -> None:
         """Sends the desired models to every replica."""

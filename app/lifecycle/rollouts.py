@@ -11,6 +11,7 @@ from tondo.app.errors import BadInput
 from tondo.app.monitoring.rollout_outcomes import compare_outcomes, latest_comparison
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.job_records import clear_record
 from tondo.app.times import written
 from tondo.features.durations import duration
 
@@ -65,6 +66,7 @@ def check_outcomes(platform: Platform, name: str) -> Data:
     # Meanwhile, another stage or the rollout of another version may have begun.
     if found["worse"] and rollout_of(platform, name)["outcomes"]:
         order(platform, name, "abort", found["worse"])
+    clear_record(platform.home, "rollout", name)
     return found
 
 

@@ -19,6 +19,7 @@ from tondo.app.control.runs import (
     SUCCEEDED,
     UNCHANGED,
     ended,
+    failure_detail,
     message_of,
     record,
     run_status,
@@ -152,7 +153,7 @@ class Schedules:
             self.start(request)
         except Exception as error:
             what = f"its job did not start: {getattr(error, 'what', error)}"
-            status = ended(run, FAILED, what, self.platform.clock.now())
+            status = ended(run, FAILED, what, self.platform.clock.now(), **failure_detail(error))
             self.catalog.set_status("Run", name, status)
 
 

@@ -8,12 +8,13 @@ from typing import Any, Protocol
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.cron import times_after
 from tondo.app.control.resources import Condition, Status, Stored
-from tondo.app.control.retries import backoff, is_timeout
+from tondo.app.control.retries import backoff
 from tondo.app.control.runs import FAILED, SUCCEEDED
 from tondo.app.control.schedules import Begin, Wait, decide_by_time
 from tondo.app.control.specs import ScheduleSpec
 from tondo.app.errors import TondoError
 from tondo.app.lifecycle.schedules import due_time, refused
+from tondo.app.platform.job_outcomes import Outcome
 from tondo.app.times import read_moment, written
 from tondo.features.clock import Clock
 from tondo.features.durations import HOUR, MINUTE
@@ -27,8 +28,8 @@ class Materializations(Protocol):
     def start(self, view: str) -> bool:
         """Starts the job for a view; returns False if it has to wait for another."""
 
-    def failure(self, view: str) -> str | None:
-        """Why the last job for a view failed; "" if it succeeded, None if it has not ended."""
+    def outcome(self, view: str) -> Outcome | None:
+        """How the last job for a view ended; None if it has not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,10 +56,13 @@ class ViewSchedules:
 
     def _look(self, schedule: Stored) -> bool:
         spec, now = ScheduleSpec.model_validate(schedule.resource.spec), self.clock.now()
-        is_busy, last = self._progress(schedule, spec.view)
+        busy = schedule.status.condition(_BUSY)
+        was_busy = busy is not None and busy.status
+        outcome = self.jobs.outcome(spec.view) if was_busy else None
+        is_busy, last = was_busy and outcome is None, _last_run(schedule, spec.view, outcome)
         due = due_time(schedule, spec, now)
         decision = decide_by_time(spec, due, f"for {spec.view}" if is_busy else "", now)
-        retry, retries = _retry(schedule, last, is_busy, now)
+        retry, retries = _retry(schedule, outcome, now)
         if isinstance(decision, Wait) and retry is not None and now >= retry:
             decision = Begin("the last job timed out or was interrupted")
         if isinstance(decision, Begin) and not self.jobs.start(spec.view):
@@ -79,27 +83,20 @@ class ViewSchedules:
         self.catalog.set_status("Schedule", schedule.resource.name, status)
         return isinstance(decision, Begin)
 
-    def _progress(self, schedule: Stored, view: str) -> tuple[bool, Condition | None]:
-        """Whether the schedule's job is running, and how the last one ended."""
-        busy = schedule.status.condition(_BUSY)
-        was_busy = busy is not None and busy.status
-        failure = self.jobs.failure(view) if was_busy else None
-        if failure is None:
-            return was_busy, schedule.status.condition("LastRunSucceeded")
-        reason, text = (FAILED, failure) if failure else (SUCCEEDED, f"{view} is up to date online")
-        return False, Condition("LastRunSucceeded", not failure, reason, text)
+
+def _last_run(schedule: Stored, view: str, outcome: Outcome | None) -> Condition | None:
+    """How the last job ended; ``outcome`` is that of one that has just ended."""
+    if outcome is None:
+        return schedule.status.condition("LastRunSucceeded")
+    failure = outcome.failure
+    reason, text = (FAILED, failure) if failure else (SUCCEEDED, f"{view} is up to date online")
+    return Condition("LastRunSucceeded", not failure, reason, text)
 
 
-def _retry(
-    schedule: Stored, last: Condition | None, is_busy: bool, now: int
-) -> tuple[int | None, int]:
-    """When to repeat a job that timed out (UTC µs), and how many in a row have."""
-    if last is None or last.status or not is_timeout(last.message):
-        return None, 0
+def _retry(schedule: Stored, outcome: Outcome | None, now: int) -> tuple[int | None, int]:
+    """When to repeat a job after a transient failure (UTC µs), and how many in a row had one."""
     detail = schedule.status.detail
     retries = int(detail.get("retries", 0))
-    if is_busy:
-        return None, retries
-    if detail.get("retry"):
-        return read_moment(detail["retry"]), retries
-    return now + backoff(retries, MINUTE, HOUR), retries + 1
+    if outcome is None:
+        return read_moment(detail["retry"]) if detail.get("retry") else None, retries
+    return (now + backoff(retries, MINUTE, HOUR), retries + 1) if outcome.transient else (None, 0)

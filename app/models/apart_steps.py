@@ -5,6 +5,7 @@ Model, rows and the outputs of earlier steps reach that process as files, and so
 
 from __future__ import annotations
 
+import os
 import shutil
 import sys
 import traceback
@@ -24,7 +25,7 @@ from tondo.app.platform.other_nodes import kept_near
 from tondo.app.platform.submitters import inherited_variables
 from tondo.app.projects.loading import load_model
 from tondo.features.compute_time import ComputeTime, count, counted, measured
-from tondo.features.errors import TondoError
+from tondo.features.errors import TondoError, Unavailable, is_transient
 from tondo.features.project_folders import import_folders
 from tondo.training import steps
 from tondo.training.caching.cache import StepCache
@@ -70,7 +71,8 @@ class ApartSteps:
             hint = f"Raise it in step_resources, or let {step} do less."
             raise TrainingError(f"the step {step} {limit}", hint)
         if status and (folder / _ERROR).exists():
-            raise TrainingError(**orjson.loads((folder / _ERROR).read_bytes()))
+            kind = Unavailable if status == os.EX_TEMPFAIL else TrainingError
+            raise kind(**orjson.loads((folder / _ERROR).read_bytes()))
         if status:
             raise TrainingError(f"the process of the step {step} died", f"Read {folder / 'log'}")
         output = values.get("output", context.folder / "package")
@@ -136,10 +138,11 @@ def _answer(folder: Path) -> int:
             _work(folder, request)
     except Exception as error:
         traceback.print_exc()
+        status = os.EX_TEMPFAIL if is_transient(error) else 1
         if not isinstance(error, TondoError):
             error = TondoError(f"{type(error).__name__}: {error}", f"Read {folder / 'log'}")
         (folder / _ERROR).write_bytes(orjson.dumps({"what": error.what, "hint": error.hint}))
-        return 1
+        return status
     finally:
         (folder / _WORKERS).write_bytes(orjson.dumps(asdict(counted())))
     return 0

@@ -19,6 +19,7 @@ from tondo.app.platform.client import control, controlled_gallery, whoami
 from tondo.app.platform.compose import Platform
 from tondo.training.gallery import ModelVersion, check_whole, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
+from tondo.training.package.child import with_retries
 from tondo.training.package.digest import tree_digest
 
 Data = dict[str, Any]
@@ -120,7 +121,7 @@ def _check_artifacts(version: ModelVersion, folder: Path) -> None:
     for name, digest in _artifacts(version):
         if not (folder / name).exists() or tree_digest(folder / name) != digest:
             raise DamagedData(f"its {name} is not the one that was signed")
-    validate_in_child(folder / "package", version.digest)
+    with_retries(lambda: validate_in_child(folder / "package", version.digest))
     family = load_package(folder / "package", version.digest).manifest.family
     if family != version.family:
         raise DamagedData(f"its package was made for {family}, not for {version.family}")

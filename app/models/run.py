@@ -11,7 +11,15 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.control.production import in_production
-from tondo.app.control.runs import CANCELLED, FAILED, RUNNING, SUCCEEDED, UNCHANGED, run_status
+from tondo.app.control.runs import (
+    CANCELLED,
+    FAILED,
+    RUNNING,
+    SUCCEEDED,
+    UNCHANGED,
+    failure_detail,
+    run_status,
+)
 from tondo.app.control.specs import CHAMPION
 from tondo.app.errors import NotFound, TondoError
 from tondo.app.models import results, run_folder
@@ -126,16 +134,17 @@ class Run:
         except BaseException as error:
             interrupted = run_folder.interruption(self.folder, error)
             if interrupted is None:
-                self._record_end(FAILED, write_error(self.folder, error).what, usage)
+                what = write_error(self.folder, error).what
+                self._record_end(FAILED, what, usage, **failure_detail(error))
                 raise
             by = run_folder.settle(self.folder, whoami())
             self._record_end(CANCELLED, f"cancelled by {by}", usage)
             raise interrupted from None
         return result
 
-    def _record_end(self, phase: str, message: str, usage: Usage) -> None:
+    def _record_end(self, phase: str, message: str, usage: Usage, **detail: Any) -> None:
         with suppress(TondoError):  # the reason for the end says more than this one
-            self._record(phase, message, usage)
+            self._record(phase, message, usage, **detail)
 
     def _result(self) -> dict[str, Any]:
         model = self.model

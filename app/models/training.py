@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.access.roles import Identity, caller
-from tondo.app.control.runs import FAILED, run_status
+from tondo.app.control.runs import FAILED, failure_detail, run_status
 from tondo.app.errors import (
     AppError,
     BadInput,
@@ -169,7 +169,8 @@ def run_here(platform: Platform, request: RunRequest, advance: Advance) -> dict[
     except TondoError as error:
         if in_ray_job() and request.run_id:  # its log alone would say why it did not start
             write_error(platform.home.training / request.run_id, error)
-            status = run_status(FAILED, error.what, platform.clock.now(), {"by": request.by})
+            detail = {"by": request.by, **failure_detail(error)}
+            status = run_status(FAILED, error.what, platform.clock.now(), detail)
             with control(platform, f"tondo train {request.family}") as commands:
                 record_run(commands, request.run_id, request.spec(current_job()), status)
         raise

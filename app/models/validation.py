@@ -7,8 +7,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tondo.app.control.progress import Candidate, Verdict
-from tondo.app.control.retries import is_timeout
-from tondo.app.errors import DamagedData, DefinitionError, NotFound, TondoError, Unavailable
+from tondo.app.errors import (
+    Conflict,
+    DamagedData,
+    DefinitionError,
+    NotFound,
+    TondoError,
+    Unavailable,
+)
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
 from tondo.features.plan import ServicePlan
@@ -33,11 +39,9 @@ class PackageValidator:
         """The verdict; only temporary errors, such as a timeout, allow a retry."""
         try:
             return self._check(family, candidate)
-        except DamagedData as error:
-            if is_timeout(why := error.what.partition("failed its validation: ")[2]):
-                return Verdict(why, again=True)
-            return Verdict(error.what, error.hint)
-        except (DefinitionError, NotFound) as error:
+        except Unavailable as error:
+            return Verdict(error.what, error.hint, again=True, transient=True)
+        except (DamagedData, DefinitionError, NotFound) as error:
             return Verdict(error.what, error.hint)
         except TondoError as error:
             return Verdict(error.what, error.hint, again=True)
@@ -100,7 +104,7 @@ class PackageValidator:
                     "Train the model again, or apply the old definition.",
                 )
             if not self.is_online(view):
-                raise Unavailable(
+                raise Conflict(
                     f"it was trained on {ref}, which is no longer online",
                     f"Run: tondo features materialize {ref}",
                 )

@@ -21,6 +21,7 @@ from tondo.app.monitoring.drift import DriftResult, because, check_drift, decide
 from tondo.app.platform.client import Control, control
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole
+from tondo.features.errors import is_transient
 
 Train = Callable[[RunRequest], None]
 DRIFTED, STEADY, STALE, UNKNOWN = "Drifted", "Steady", "Stale", "Unknown"
@@ -84,7 +85,12 @@ def _act_on(
     try:
         run = act(result, decisions, partial(begin, platform))
     except Exception as error:
-        record("", f"{result.text}; retraining failed: {failure_of(error).why}")
+        why = failure_of(error).why
+        record("", f"{result.text}; retraining failed: {why}")
+        if is_transient(error):  # so that the check is repeated soon, not after its interval
+            failures = int(before.get("failures") or 0) + 1
+            with control(platform, _WHO) as commands:
+                record_failure(commands, result.monitor, why, platform.clock.now(), failures)
         raise
     if run:
         record(run, alert)

@@ -82,6 +82,8 @@ class Home:
     """The models that the control loop last sent to the replicas."""
     alert_checks = _Place("run/alert-checks.json")
     """When the control loop last checked for alerts, and which checks have no result."""
+    jobs = _Place("run/jobs")
+    """The background jobs that are running, or whose last attempt failed."""
     spool = _Place("run/predictions")
     """Prediction records on their way to the lake."""
     work = _Place("run/work")

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.job_records import clear_record
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.app.store.row_retention import RowRetention
 from tondo.app.times import written
@@ -78,6 +79,8 @@ def maintain(
             done.append({"table": name, **changes})
         else:
             done.append(_kept(keep(lake, name, rules, needed, now, lambda step: None)))
+    if only is None and not is_trial:
+        clear_record(platform.home, "maintain")
     return done
 
 

@@ -10,6 +10,7 @@ from tondo.app.control.resources import Resource
 from tondo.app.control.view_versions import Defined
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.job_records import clear_record
 from tondo.app.store.online import alone
 from tondo.features.definitions import FeatureView
 from tondo.features.durations import DAY
@@ -40,6 +41,7 @@ def take(platform: Platform, library: Library, advance: Advance) -> list[Data]:
                 materialize(view, lake, store, now, now=now, progress=advance, scratch=scratch)
             )
     platform.share_outage_store()
+    clear_record(platform.home, "snapshot")
     return [{"view": each.version.view, "cut": now, "keys": each.keys} for each in done]
 
 

@@ -15,6 +15,7 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from tondo.features.errors import is_transient
 from tondo.serving.arms.split import CURRENT, SHADOW, Split, model_of
 from tondo.serving.arms.trial import Shadows, Trial
 from tondo.serving.capacity.dedicated_replicas import EVERYWHERE, Place
@@ -36,7 +37,7 @@ class SlotStatus:
 
     ``loaded`` says whether the model is in memory. If not, it is loaded on demand. ``evidence`` is
     what was observed about the model's versions, if several answer. ``generation`` is that of the
-    state that the replica serves.
+    state that the replica serves. ``transient`` says that the ``reason`` is a timeout or an outage.
     """
 
     name: str
@@ -49,6 +50,7 @@ class SlotStatus:
     loaded: bool = True
     evidence: Mapping[str, Any] = field(default_factory=dict)
     generation: int = 0
+    transient: bool = False
 
     def data(self) -> dict[str, object]:
         """Converts it to JSON data."""
@@ -60,6 +62,7 @@ class _Slot:
     current: DesiredModel | None = None
     previous: DesiredModel | None = None
     reason: str = ""
+    transient: bool = False
 
 
 class ModelSlots:
@@ -84,6 +87,7 @@ class ModelSlots:
         self._foresee = foresee
         self._place = place
         self._applying = threading.Lock()
+        self._retrying = threading.Lock()
         self._desired = DesiredState(generation=-1)
         self._slots: Mapping[str, _Slot] = {}
         self._shadows = Shadows()
@@ -101,10 +105,36 @@ class ModelSlots:
                 self._predictor.swap(self._loaded(slots, desired), by_model(desired.policies))
                 self._keep(slots)
                 self._slots, self._desired = slots, desired
-            return self.status()
+            return self._statuses()
 
     def status(self) -> list[SlotStatus]:
-        """The status of every desired model."""
+        """The status of every desired model. Loads that may succeed later are retried meanwhile.
+
+        Nothing else would retry them, because the control loop does not send the same state twice.
+        """
+        statuses = self._statuses()
+        if any(status.transient for status in statuses) and not self._retrying.locked():
+            threading.Thread(target=self.retry_loads, name="tondo:reload", daemon=True).start()
+        return statuses
+
+    def retry_loads(self) -> None:
+        """Loads the models that a timeout or an outage kept from loading, and serves them.
+
+        The cache spaces the attempts out. New states are applied while one is in progress.
+        """
+        with self._retrying:
+            failed = {status.name for status in self._statuses() if status.transient}
+            has_loaded = False
+            for model in (model for model in self._desired.models if model.name in failed):
+                try:
+                    self._cache.load(sized(model)).result()
+                    has_loaded = True
+                except Exception as error:
+                    _log.debug("model not reloaded: %s", error, extra={"model": model.name})
+            if has_loaded:
+                self.apply(self._desired)
+
+    def _statuses(self) -> list[SlotStatus]:
         return [self._status(model, self._slots[model.name]) for model in self._desired.models]
 
     def close(self) -> None:
@@ -133,7 +163,7 @@ class ModelSlots:
             self._cache.load(desired).result()
         except Exception as error:
             _log.error("model refused", exc_info=error, extra={"model": desired.name})
-            return replace(slot, reason=reason_of(error))
+            return replace(slot, reason=reason_of(error), transient=is_transient(error))
         return _Slot(desired, slot.previous if is_same else before)
 
     def _keep(self, slots: Mapping[str, _Slot], coming: Sequence[DesiredModel] = ()) -> None:
@@ -190,6 +220,7 @@ class ModelSlots:
             loaded=model is not None,
             evidence=self._predictor.evidence(desired.name),
             generation=self._desired.generation,
+            transient=slot.transient if failure is None else is_transient(failure),
         )
 
 

@@ -32,11 +32,13 @@ from tondo.app.monitoring.drift import DriftResult
 from tondo.app.monitoring.regular_checks import RegularChecks
 from tondo.app.monitoring.served_check import keep_check
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.platform.job_outcomes import Outcome
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+from tondo.features.errors import Unfinished
 from tondo.features.testing import ManualClock
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 
-TIMEOUT = Verdict("it did not finish within 120 s", again=True)
+TIMEOUT = Verdict("it did not finish within 120 s", again=True, transient=True)
 
 
 @pytest.fixture
@@ -148,19 +150,36 @@ def test_a_validation_timeout_is_retried_with_backoff(steady: AlertBench) -> Non
     assert len(steady.recorded()) == 1
 
 
-@pytest.mark.parametrize(
-    ("why", "again"),
-    [("it did not finish within 120 s", True), ("it crashed its process (signal 11)", False)],
-)
-def test_only_a_timeout_of_the_child_is_temporary(monkeypatch: Any, why: str, again: bool) -> None:
-    """A crash says something about the package, so it is final."""
+@pytest.mark.parametrize("kind", [Unfinished, Unavailable, DamagedData])
+def test_only_a_timeout_of_the_child_is_temporary(monkeypatch: Any, kind: type[Exception]) -> None:
+    """A crash or an error says something about the package, so it is final, whatever its words."""
 
     def ask_child(*arguments: Any, timeout: float) -> bytes:
-        raise DamagedData(why)
+        raise kind("it did not finish within 120 s")
 
     monkeypatch.setattr("tondo.training.package.validation.ask_child", ask_child)
     validate = validation.PackageValidator(SimpleNamespace(path=Path), lambda: None)
-    assert validate(FAMILY, Candidate(1, "timed out")).again == again
+    verdict = validate(FAMILY, Candidate(1, "digest"))
+    assert verdict.again == verdict.transient == (kind is not DamagedData)
+
+
+@pytest.mark.parametrize("transient", [True, False])
+def test_the_type_of_a_failed_load_decides_on_a_retry(
+    steady: AlertBench, monkeypatch: Any, transient: bool
+) -> None:
+    """A model's own error may contain the words of a timeout."""
+    replicas = steady.world.replicas
+
+    def marked() -> Any:
+        return [{k: replace(v, transient=transient) for k, v in r.items()} for r in replicas()]
+
+    monkeypatch.setattr(steady.world, "replicas", marked)
+    steady.world.unloadable[steady.gallery.get(FAMILY, steady.register()).digest] = "it timed out"
+    assert ("will be retried" in steady.tick()["rollout"].text) == transient
+    steady.world.unloadable.clear()
+    steady.restart()
+    steady.tick(MINUTE)
+    assert steady.served == ({2} if transient else {1})
 
 
 def test_a_load_timeout_is_retried_under_one_alert(steady: AlertBench, monkeypatch: Any) -> None:
@@ -222,9 +241,9 @@ def test_a_training_that_a_rule_cannot_start_alerts(bench: AlertBench) -> None:
 
 def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench) -> None:
     """The pause between attempts grows."""
-    starts, outcome = list[int](), "the platform stopped before the job ended"
+    starts, outcome = list[int](), Outcome("the store is away", transient=True)
     jobs = SimpleNamespace(
-        start=lambda view: starts.append(minute) is None, failure=lambda view: outcome
+        start=lambda view: starts.append(minute) is None, outcome=lambda view: outcome
     )
     bench.put("Schedule", "daily", view="buying", cron="1 0 * * *")
     schedules = ViewSchedules(bench.catalog, bench.clock, jobs)
@@ -232,7 +251,7 @@ def test_an_interrupted_materialization_alerts_and_is_retried(bench: AlertBench)
         schedules()
         assert bench.tick(MINUTE).keys() == ({"materialization"} if minute > 1 else set())
     assert starts == [1, 3, 6, 11]
-    outcome = ""
+    outcome = Outcome()
     schedules()
     assert bench.tick() == {}
 

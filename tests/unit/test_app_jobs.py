@@ -12,6 +12,7 @@ import pytest
 from tests.loopback import answering
 from tondo.app.errors import Unavailable
 from tondo.app.platform.cluster import Cluster
+from tondo.app.platform.job_outcomes import Outcome, outcome
 from tondo.app.platform.jobs import failure, follow, forget, open_jobs, stop, stop_chores, submit
 
 
@@ -58,6 +59,7 @@ def answering_about_jobs(status: int) -> Iterator[Cluster]:
     "ask",
     [
         failure,
+        outcome,
         forget,
         stop,
         lambda cluster, job: follow(cluster, job, lambda: None),
@@ -92,6 +94,25 @@ def test_a_job_that_ray_does_not_know_has_ended() -> None:
         stop(cluster, "train-m")
         forget(cluster, "train-m")
         assert failure(cluster, "train-m") == "the platform stopped before the job ended"
+        assert outcome(cluster, "train-m").was_stopped
+
+
+@pytest.mark.parametrize(
+    ("code", "transient"),
+    [(1, False), (-11, False), (75, True), (-9, True), (137, True), (None, True)],
+)
+def test_the_exit_code_says_whether_a_job_may_succeed_later(code: Any, transient: bool) -> None:
+    """The words of its error do not."""
+    job = {"ray_version": "9.9", "type": "SUBMISSION", "entrypoint": "tondo", "status": "FAILED"}
+
+    def dashboard(_: str, path: str, *__: object) -> tuple[int, bytes]:
+        log = {"logs": "Error: no column is named timed out"}
+        answer = log if path.endswith("/logs") else job | {"driver_exit_code": code}
+        return 200, json.dumps(answer).encode()
+
+    with answering(dashboard) as url:
+        ended = outcome(Cluster("x", "127.0.0.1:1", url, "/home", {}), "j")
+    assert ended == Outcome("no column is named timed out", transient)
 
 
 @pytest.mark.parametrize("status", [404, 500, 503])

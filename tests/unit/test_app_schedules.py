@@ -19,10 +19,12 @@ from tondo.app.control.resources import make
 from tondo.app.control.runs import run_status
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.lifecycle.schedules import Schedules
+from tondo.app.lifecycle.training_retries import TrainingRetries
 from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models.request import RunRequest
 from tondo.app.models.training_quota import refuse_over_quota
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.platform.job_outcomes import Outcome
 from tondo.app.times import read_moment, written
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
@@ -216,6 +218,39 @@ def test_a_run_that_cannot_start_is_on_record(world: World) -> None:
     assert "its job did not start: the dashboard does not answer" in world.why()
 
 
+def test_a_training_that_an_outage_kept_from_starting_is_retried(world: World) -> None:
+    """The retry is the schedule's own run, and a failure in the model's code gets none."""
+    retry = TrainingRetries(world.platform, world.catalog, world._start)
+    world.schedule(cron="0 0 1 * *", promote=True, settings={"rounds": 3})
+    world.look()
+    world.is_down = True
+    assert (world.look(31 * DAY), retry()) == (0, False)
+    world.is_down = False
+    assert (world.look(2 * MINUTE), retry(), retry()) == (0, True, False)
+    (request,) = world.asked
+    assert (request.by, request.promote, request.settings) == ("Schedule/s", True, {"rounds": "3"})
+    world.look()
+    assert f"run {request.run_id} has not ended" in world.why()
+    world.end("Failed")
+    assert (world.look(HOUR), retry()) == (1, False)
+
+
+def test_retries_of_a_training_back_off_and_end(world: World) -> None:
+    """A change of the schedule ends them too, because its settings may differ."""
+    retry = TrainingRetries(world.platform, world.catalog, world._start)
+    world.schedule(cron="0 0 1 * *")
+    world.look()
+    world.is_down = True
+    world.look(31 * DAY)
+    minutes = [n for n in range(1, 150) if (world.clock.advance(MINUTE), retry())[1]]
+    assert minutes == [2, 6, 14, 30, 62]
+    world.look(31 * DAY)
+    world.clock.advance(MINUTE)
+    world.schedule(cron="0 0 2 * *")
+    world.clock.advance(HOUR)
+    assert not retry()
+
+
 class Jobs:
     """Materializations on paper, one at a time."""
 
@@ -232,10 +267,10 @@ class Jobs:
         self.ends[view] = None
         return True
 
-    def failure(self, view: str) -> str | None:
+    def outcome(self, view: str) -> Outcome | None:
         """What the test has set."""
         self._reach(view)
-        return self.ends[view]
+        return None if self.ends[view] is None else Outcome(self.ends[view])
 
     def _reach(self, view: str) -> None:
         if view in self.unreachable:

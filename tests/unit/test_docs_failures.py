@@ -36,6 +36,9 @@ FAULTS = {
         "unit/test_app_alert_causes::test_a_validation_timeout_is_retried_with_backoff",
         "unit/test_app_alert_causes::test_a_load_timeout_is_retried_under_one_alert",
     ],
+    "a training's validation times out": [
+        "unit/test_training_timeouts::test_a_training_retries_a_validation_that_times_out"
+    ],
     "the online store does not answer": [
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
         "scenarios/test_app_caches::test_a_silent_store_is_told",
@@ -73,6 +76,9 @@ FAULTS = {
     ],
     "a scheduled materialization fails": [
         "unit/test_app_alert_causes::test_an_interrupted_materialization_alerts_and_is_retried"
+    ],
+    "a job for lake maintenance, snapshots, adaptation or a rollout's outcomes fails": [
+        "unit/test_app_background_jobs::test_a_failed_job_alerts_until_a_retry_succeeds"
     ],
     "a check or background task keeps failing": [
         "unit/test_app_alert_timelines::test_alerts_follow_their_causes",

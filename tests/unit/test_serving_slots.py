@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import threading
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.control_bench import FAMILY, ControlBench
 from tests.unit.conftest import BODY
-from tondo.serving.errors import UnknownModel
+from tondo.serving.errors import Unavailable, UnknownModel
 from tondo.serving.models.desired import DesiredState, load_state
 
 
@@ -62,3 +65,31 @@ def test_a_damaged_state_file_is_left_for_the_next_push(replica: Any, tmp_path: 
     state = load_state(replica.state_file)
     assert state is not None
     assert state.models[0].version == 3
+
+
+@pytest.mark.parametrize(("kind", "transient"), [(Unavailable, True), (ValueError, False)])
+def test_a_load_is_retried_after_an_outage(replica: Any, kind: Any, transient: bool) -> None:
+    """A replica that starts during an outage gets no new state that would make it try again."""
+    replica.refused["d2"] = kind("it timed out")
+    status = replica.serve(2, 2)
+    assert (status.ready, status.transient) == (False, transient)
+    replica.refused.clear()
+    replica.slots.status()
+    for thread in threading.enumerate():
+        if thread.name == "tondo:reload":
+            thread.join()
+    assert replica.slots.status()[0].serving == (2 if transient else 1)
+
+
+def test_a_deployment_without_a_version_says_so(replica: Any, tmp_path: Path) -> None:
+    """It is still a 404, and the control loop stops naming it once it is served."""
+    control = ControlBench(tmp_path)
+    control.deploy()
+    control.plane.step()
+    replica.replica.set_models(replace(control.world.pushes[-1], generation=2))
+    status, _, problem = replica.ask(f"/v1/models/{FAMILY}/predict")
+    assert (status, "its deployment has no version" in problem["detail"]) == (404, True)
+    assert replica.ask("/v1/models/other/predict")[2]["detail"] == "model 'other' is not served"
+    control.register()
+    control.plane.step()
+    assert (control.served, control.world.pushes[-1].policies) == ({1}, ())

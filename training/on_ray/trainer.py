@@ -21,7 +21,7 @@ from ray.exceptions import RayActorError
 from ray.train import TrainingFailedError
 
 from tondo.features.compute_time import ComputeTime, Meter, count
-from tondo.features.errors import TondoError
+from tondo.features.errors import TondoError, Unavailable, is_transient
 from tondo.features.offline.lake_files import file_system
 from tondo.features.ray_internals import is_draining, lean_trainer
 from tondo.features.storage import copy_all
@@ -100,7 +100,8 @@ class RayTrainer(Trainer):
         with _environment(), _following(notes, report), _counting(notes):
             result = self._result(job, notes, self._failures)
         if error := notes.read(_ERROR):
-            raise TrainingError(*error)
+            what, hint, transient = error
+            raise (Unavailable if transient else TrainingError)(what, hint)
         if result.checkpoint is None:
             raise TrainingError(
                 f"{job.name} ended without a checkpoint",
@@ -255,7 +256,7 @@ def _train_worker(config: dict[str, Any]) -> bool:
     except _Yielded:
         return True
     except TondoError as error:
-        notes.write(_ERROR, [error.what, error.hint])
+        notes.write(_ERROR, [error.what, error.hint, is_transient(error)])
         if world > 1:  # else the others would wait for this one
             raise
     return False

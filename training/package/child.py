@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
+from collections.abc import Callable
+from contextlib import suppress
 from importlib import import_module
+from typing import TypeVar
 
 import orjson
 
 from tondo.features.child_process import importing_tondo
-from tondo.features.errors import DamagedData, TondoError
+from tondo.features.errors import DamagedData, TondoError, Unfinished, is_transient
 from tondo.features.extras import install_hint
 from tondo.training.package.reasons import reason
 
@@ -19,14 +23,18 @@ MOST_BYTES = 4 << 30
 """The limit on a child's writable memory. The libraries alone take 0.8 GB."""
 _ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": ""}
 """Memory for many threads, or for a GPU, would count towards the limit."""
-_REFUSED = 3
+ATTEMPTS = 3
+BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is less busy."
+T = TypeVar("T")
+_REFUSED, _UNFINISHED = 3, 4
 _MAIN = f"from {__name__} import answer_parent; answer_parent()"
 
 
 def ask_child(function: str, *arguments: str, timeout: float = MOST_SECONDS) -> bytes:
     """Calls a function, written as ``module:name``, in a child process and returns its bytes.
 
-    Raises DamagedData with the child's error, or if the child crashes or exceeds ``timeout``.
+    Raises DamagedData with the child's error, or if the child crashes. That is Unfinished if it
+    exceeds ``timeout`` or is killed, as the kernel does when memory runs out.
     """
     command = [sys.executable, "-c", _MAIN, function, *arguments]
     try:
@@ -38,7 +46,11 @@ def ask_child(function: str, *arguments: str, timeout: float = MOST_SECONDS) -> 
             check=False,
         )
     except subprocess.TimeoutExpired:
-        raise DamagedData(f"it did not finish within {timeout:.0f} s") from None
+        raise Unfinished(f"it did not finish within {timeout:.0f} s", BUSY_HINT) from None
+    if child.returncode == -signal.SIGKILL:
+        raise Unfinished("its process was killed (signal 9)", BUSY_HINT)
+    if child.returncode == _UNFINISHED:
+        raise Unfinished(orjson.loads(child.stdout)["what"], BUSY_HINT)
     if child.returncode < 0:
         raise DamagedData(f"it crashed its process (signal {-child.returncode})")
     if child.returncode == _REFUSED:
@@ -46,6 +58,14 @@ def ask_child(function: str, *arguments: str, timeout: float = MOST_SECONDS) -> 
     if child.returncode:
         raise DamagedData(f"its process exited with status {child.returncode}")
     return child.stdout
+
+
+def with_retries(work: Callable[[], T]) -> T:
+    """Calls a function, and again if it raises Unfinished, up to ``ATTEMPTS`` times in all."""
+    for _ in range(ATTEMPTS - 1):
+        with suppress(Unfinished):
+            return work()
+    return work()
 
 
 def answer_parent() -> None:
@@ -59,10 +79,10 @@ def answer_parent() -> None:
             parent.write(getattr(import_module(module), name)(*sys.argv[2:]))
         except TondoError as error:
             parent.write(orjson.dumps({"what": error.what, "hint": error.hint}))
-            sys.exit(_REFUSED)
+            sys.exit(_UNFINISHED if is_transient(error) else _REFUSED)
         except Exception as error:
             parent.write(orjson.dumps({"what": reason(error), "hint": install_hint(error)}))
-            sys.exit(_REFUSED)
+            sys.exit(_UNFINISHED if is_transient(error) else _REFUSED)
 
 
 def _limit() -> None:

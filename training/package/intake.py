@@ -10,9 +10,9 @@ from pathlib import Path
 import numpy as np
 import orjson
 
-from tondo.features.errors import BadInput, DamagedData, NotFound
+from tondo.features.errors import BadInput, DamagedData, NotFound, Unfinished
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.package.child import ask_child
+from tondo.training.package.child import ask_child, with_retries
 from tondo.training.package.parity import hardened
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import check_structure, read_booster
@@ -75,7 +75,11 @@ def _ask(path: Path, *arguments: str) -> bytes:
     if not path.is_file():
         raise NotFound(f"there is no file {path}")
     try:
-        return ask_child(f"{__name__}:_in_child", str(path.absolute()), *arguments)
+        return with_retries(
+            lambda: ask_child(f"{__name__}:_in_child", str(path.absolute()), *arguments)
+        )
+    except Unfinished as error:
+        raise Unfinished(f"{path.name} could not be checked: {error.what}", error.hint) from None
     except DamagedData as error:
         raise DamagedData(
             f"{path.name} was rejected: {error.what.replace(path.name, 'it', 1)}",

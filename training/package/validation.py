@@ -11,7 +11,7 @@ from pathlib import Path
 
 import orjson
 
-from tondo.features.errors import DamagedData
+from tondo.features.errors import DamagedData, Unfinished
 from tondo.training.package.child import MOST_SECONDS, ask_child
 from tondo.training.package.columns import input_names
 from tondo.training.package.memory import resident_bytes
@@ -36,11 +36,13 @@ class Validation:
 def validate_in_child(path: Path, digest: str, *, timeout: float = MOST_SECONDS) -> Validation:
     """Loads a package in a child process and predicts its samples, as rows and as a table.
 
-    Raises DamagedData if the child crashes, takes longer than ``timeout`` seconds or rejects the
-    package, or if the predictions differ from those recorded.
+    Raises DamagedData if the child crashes or rejects the package, or if the predictions differ
+    from those recorded, and Unfinished if it is killed or takes longer than ``timeout`` seconds.
     """
     try:
         answer = ask_child(f"{__name__}:_compare", str(path), digest, timeout=timeout)
+    except Unfinished as error:
+        raise Unfinished(f"the package could not be validated: {error.what}", error.hint) from None
     except DamagedData as error:
         raise DamagedData(
             f"the package at {path} failed its validation: {error.what}",

@@ -14,6 +14,7 @@ from tondo.features.plan import ServicePlan
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.baseline import Baseline, Bins, bins_of
+from tondo.training.package.child import with_retries
 from tondo.training.package.columns import MatrixColumn, category_sizes
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.manifest import Manifest, Parity
@@ -74,7 +75,7 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     outputs = outputs_of(content.plan, content.samples)
     matrix = compiler_for(content.framework)(content.plan, content.columns)(outputs)
     parity = _parity(folder, content, matrix)
-    runtime = open_runtime(parity.served, folder, content.answer)
+    runtime = with_retries(lambda: open_runtime(parity.served, folder, content.answer))
     write_samples(folder, outputs, runtime.predict(matrix))
     tested = runtime.predict(content.score_rows)
     content.answer.check(tested)

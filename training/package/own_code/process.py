@@ -19,6 +19,7 @@ import orjson
 import psutil
 
 from tondo.features.durations import SECOND
+from tondo.features.errors import Transient
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code import main
 from tondo.training.package.own_code.packages import packages_for
@@ -43,6 +44,10 @@ class CodeFailed(Exception):
 
 class ProcessEnded(Exception):
     """The process of a model has ended, or was ended because it broke a limit."""
+
+
+class ProcessInterrupted(ProcessEnded, Transient):
+    """The process of a model timed out or was killed, which may be due to load."""
 
 
 class ModelProcess:
@@ -147,7 +152,7 @@ class ModelProcess:
         if self._process.poll() is not None:
             raise self._ended()
         if time.monotonic() > self._wait_until:
-            raise ProcessEnded("it did not answer within its time limit")
+            raise ProcessInterrupted("it did not answer within its time limit")
         if self.has_leaked():
             raise ProcessEnded(f"it used more memory than its limit of {self._memory / 1e9:g} GB")
 
@@ -156,7 +161,8 @@ class ModelProcess:
             self._process.wait(_LOOK_S)
         status = self._process.returncode
         how = f"signal {-status}" if status and status < 0 else f"status {status}"
-        return ProcessEnded(f"its process ended ({how})")
+        kind = ProcessInterrupted if status == -signal.SIGKILL else ProcessEnded
+        return kind(f"its process ended ({how})")
 
 
 def _environment(packages: Path | None) -> dict[str, str]:

@@ -9,9 +9,10 @@ import sys
 from importlib.util import find_spec
 from pathlib import Path
 
-from tondo.features.errors import DamagedData
+from tondo.features.errors import DamagedData, Unfinished, is_transient
 from tondo.features.extras import install_hint
 from tondo.training.package.answer import PROBABILITY, Answer
+from tondo.training.package.child import BUSY_HINT
 from tondo.training.package.reasons import reason
 from tondo.training.package.runtimes.port import OrderedRuntime, Runtime
 
@@ -33,15 +34,16 @@ def open_runtime(kind: str, folder: Path, answer: Answer = PROBABILITY) -> Runti
     """Loads the model of a verified package with the given runtime, importing only its library.
 
     ``answer`` says which of the outputs of an ONNX model count, and that quantiles must not cross.
-    Raises DamagedData if the runtime is unknown or rejects the file.
+    Raises DamagedData if the runtime is unknown or rejects the file, and Unfinished if loading
+    times out.
     """
     try:
         runtime = _open(kind, folder / FILES[kind], answer)
     except Exception as error:
-        raise DamagedData(
-            f"{kind} could not load the model: {reason(error)}",
-            install_hint(error) or "Train or import it again.",
-        ) from error
+        what = f"{kind} could not load the model: {reason(error)}"
+        if is_transient(error):
+            raise Unfinished(what, BUSY_HINT) from error
+        raise DamagedData(what, install_hint(error) or "Train or import it again.") from error
     several = answer.kind == "quantiles" and not answer.is_single
     return OrderedRuntime(runtime, answer) if several else runtime
 

@@ -1,0 +1,134 @@
+"""Follows the jobs that the control loop starts, retries those that fail, and alerts on them.
+
+Trainings, materializations, monitors and checks of served features have records of their own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple, Protocol
+
+from tondo.app.control.alerts import Alert
+from tondo.app.control.catalog import Catalog
+from tondo.app.control.outages import MAINTENANCE, SNAPSHOTS
+from tondo.app.control.progress import IN_STAGE
+from tondo.app.control.retries import backoff
+from tondo.app.control.specs import ExperimentSpec
+from tondo.app.control.trials import RUNNING
+from tondo.app.platform.compose import Platform
+from tondo.app.platform.home import Home
+from tondo.app.platform.job_outcomes import Outcome
+from tondo.app.platform.job_records import (
+    JobKind,
+    JobRecord,
+    clear_record,
+    read_records,
+    write_record,
+)
+from tondo.features.durations import MINUTE
+
+_RETRY, _LONGEST_PAUSE = MINUTE, 30 * MINUTE
+
+
+class _Work(NamedTuple):
+    """What a kind of job runs, and what its alert is about; ``{}`` stands for its subject."""
+
+    command: str
+    resource: str
+    title: str
+    name: str = "{}"
+
+
+_WORK: Mapping[JobKind, _Work] = {
+    "experiment": _Work("experiment adapt {}", "Experiment/{}", "adapting the shares"),
+    "maintain": _Work("lake maintain", MAINTENANCE, "lake maintenance", "lake"),
+    "rollout": _Work("rollout check {}", "Deployment/{}", "comparing the rollout's outcomes"),
+    "snapshot": _Work("features snapshot", SNAPSHOTS, "the snapshot for store outages", "outages"),
+}
+
+
+class Jobs(Protocol):
+    """Runs commands as jobs, which are named by their kind and subject."""
+
+    def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
+        """Starts a job, unless one of its kind is running; returns whether it did."""
+
+    def outcome(self, kind: str, subject: str) -> Outcome | None:
+        """How the last such job ended; None if it has not."""
+
+
+@dataclass(frozen=True, slots=True)
+class BackgroundJobs:
+    """Starts jobs, and follows each until it succeeds or is no longer needed."""
+
+    platform: Platform
+    catalog: Catalog
+    jobs: Jobs
+    needs_snapshot: Callable[[], bool]
+
+    def start(self, kind: JobKind, subject: str = "") -> bool:
+        """Starts a job, unless one of its kind is running; returns whether it did."""
+        home, work = self.platform.home, _WORK[kind]
+        known = (
+            each for each in read_records(home) if (each.kind, each.subject) == (kind, subject)
+        )
+        earlier = next(known, None)
+        # Ray forgets how the previous job ended when the next one takes its name.
+        record = (earlier and self._updated(earlier)) or JobRecord(kind, subject)
+        command = [word.format(subject) for word in work.command.split()]
+        if not self.jobs.start(kind, work.name.format(subject), command):
+            return False
+        write_record(home, replace(record, retry=None))
+        return True
+
+    def __call__(self) -> bool:
+        """Records how jobs ended, and retries those that are due; returns whether there was one."""
+        has_started = False
+        for record in filter(None, map(self._updated, read_records(self.platform.home))):
+            if record.retry is None:
+                continue
+            if not self._is_needed(record):
+                clear_record(self.platform.home, record.kind, record.subject)
+            elif self.platform.clock.now() >= record.retry:
+                has_started |= self.start(record.kind, record.subject)
+        return has_started
+
+    def _updated(self, record: JobRecord) -> JobRecord | None:
+        """The record with the outcome of its job; None if that succeeded."""
+        name = _WORK[record.kind].name.format(record.subject)
+        outcome = self.jobs.outcome(record.kind, name) if record.retry is None else None
+        if outcome is None:
+            return record
+        if not outcome.failure:
+            clear_record(self.platform.home, record.kind, record.subject)
+            return None
+        pause = backoff(record.failures, _RETRY, _LONGEST_PAUSE)
+        record = replace(record, retry=self.platform.clock.now() + pause)
+        if not outcome.was_stopped:  # a restart neither raises an alert nor ends one
+            record = replace(record, failure=outcome.failure, failures=record.failures + 1)
+        write_record(self.platform.home, record)
+        return record
+
+    def _is_needed(self, record: JobRecord) -> bool:
+        if record.kind == "maintain":
+            return bool(self.platform.settings.lake.maintain_s)
+        if record.kind == "snapshot":
+            return self.needs_snapshot()
+        if record.kind == "rollout":
+            stored = self.catalog.find("Deployment", record.subject)
+            return stored is not None and stored.status.phase in IN_STAGE
+        stored = self.catalog.find("Experiment", record.subject)
+        if stored is None or stored.status.phase != RUNNING:
+            return False
+        return bool(ExperimentSpec.model_validate(stored.resource.spec).adapt)
+
+
+def job_alerts(home: Home) -> Iterator[Alert]:
+    """An alert for each job whose last attempt failed."""
+    for record in read_records(home):
+        if record.failure:
+            work = _WORK[record.kind]
+            text = f"{work.title} failed and will be retried: {record.failure}"
+            hint = f"Run: tondo {work.command.format(record.subject)}"
+            yield Alert(work.resource.format(record.subject), "job", text, hint)

@@ -1,0 +1,98 @@
+"""Repeats the trainings of schedules and rules that a timeout or an outage made fail."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from tondo.app.control.catalog import Catalog
+from tondo.app.control.resources import Stored
+from tondo.app.control.retries import backoff
+from tondo.app.control.runs import FAILED, PENDING, ended, failure_detail, record, run_status
+from tondo.app.models.model_files import project_of
+from tondo.app.models.request import RunRequest, job_of, new_run_id
+from tondo.app.models.training_quota import TrainingQuotas
+from tondo.app.platform.compose import Platform
+from tondo.features.durations import HOUR, MINUTE
+
+ATTEMPTS = 6
+"""After so many transient failures in a row, a training waits for its schedule or rule."""
+_RETRY, _LONGEST_PAUSE = 2 * MINUTE, HOUR
+
+
+@dataclass(frozen=True, slots=True)
+class TrainingRetries:
+    """Starts a new run for each such failure, unless its family has a later run."""
+
+    platform: Platform
+    catalog: Catalog
+    start: Callable[[RunRequest], None]
+
+    def __call__(self) -> bool:
+        """Returns whether a run was started."""
+        failed = [
+            r for r in self.catalog.in_phase("Run", FAILED) if r.status.detail.get("transient")
+        ]
+        has_started = False
+        for family in sorted({run.resource.spec["model"] for run in failed}):
+            run = self._due(family)
+            starter = run and self._starter(run)
+            if run and starter and not TrainingQuotas(self.platform).over(family):
+                self._repeat(run, starter)
+                has_started = True
+        return has_started
+
+    def _due(self, family: str) -> Stored | None:
+        """The family's latest run, if it is time to repeat it."""
+        named = self.catalog.starting("Run", f"{family}-")
+        runs = [run for run in named if run.resource.spec["model"] == family]
+        runs.sort(key=lambda run: run.created_at, reverse=True)
+        attempt = (runs[0].resource.spec.get("why"), FAILED, True)
+        attempts = 0
+        for run in runs:
+            status = run.status
+            if (
+                run.resource.spec.get("why"),
+                status.phase,
+                status.detail.get("transient"),
+            ) != attempt:
+                break
+            attempts += 1
+        if not 0 < attempts < ATTEMPTS:
+            return None
+        due = runs[0].status.detail["at"] + backoff(attempts - 1, _RETRY, _LONGEST_PAUSE)
+        return runs[0] if self.platform.clock.now() >= due else None
+
+    def _starter(self, run: Stored) -> Stored | None:
+        """The schedule or rule that started a run, unless it was changed or deleted since."""
+        kind, _, name = str(run.status.detail.get("by")).partition("/")
+        starter = self.catalog.find(kind, name) if kind in ("Rule", "Schedule") else None
+        if starter is None:
+            return None
+        events = self.catalog.events(kind, name, since=run.created_at + 1)
+        return None if any(event.action in ("create", "update") for event in events) else starter
+
+    def _repeat(self, failed: Stored, starter: Stored) -> None:
+        spec, by, now = failed.resource.spec, starter.resource.address, self.platform.clock.now
+        name = new_run_id(spec["model"])
+        status = run_status(PENDING, f"retrying {failed.resource.name}", now(), {"by": by})
+        run = record(self.catalog, name, {**spec, "job": job_of(name)}, status)
+        try:
+            origin = self.catalog.get("ModelFamily", spec["model"]).resource.origin
+            request = RunRequest(
+                spec["model"],
+                {key: str(value) for key, value in spec.get("settings", {}).items()},
+                project=project_of(Path(origin)) if origin else None,
+                promote=starter.resource.kind == "Rule" or bool(starter.resource.spec["promote"]),
+                run_id=name,
+                why=spec["why"],
+                by=by,
+                if_new=True,
+            )
+            self.start(request)
+        except Exception as error:
+            what = f"its job did not start: {getattr(error, 'what', error)}"
+            self.catalog.set_status(
+                "Run", name, ended(run, FAILED, what, now(), **failure_detail(error))
+            )

@@ -1,0 +1,54 @@
+"""The record of background jobs that have not succeeded yet, with one file for each."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Literal
+from urllib.parse import quote
+
+import orjson
+
+from tondo.app.platform.home import Home
+from tondo.app.platform.job_files import write_whole
+
+JobKind = Literal["experiment", "maintain", "rollout", "snapshot"]
+
+
+@dataclass(frozen=True, slots=True)
+class JobRecord:
+    """A job that is running, or is due again at ``retry`` (UTC µs).
+
+    ``failure`` says why it last failed, and ``failures`` how often it has since its last success.
+    """
+
+    kind: JobKind
+    subject: str
+    retry: int | None = None
+    failure: str = ""
+    failures: int = 0
+
+
+def read_records(home: Home) -> list[JobRecord]:
+    """All records, by kind and subject."""
+    records = []
+    for path in sorted(home.jobs.glob("*.json")):
+        with suppress(FileNotFoundError, ValueError):  # it just succeeded, or the power failed
+            records.append(JobRecord(**orjson.loads(path.read_bytes())))
+    return records
+
+
+def write_record(home: Home, record: JobRecord) -> None:
+    """Adds or replaces a record."""
+    home.jobs.mkdir(parents=True, exist_ok=True)
+    write_whole(_path(home, record.kind, record.subject), asdict(record))
+
+
+def clear_record(home: Home, kind: JobKind, subject: str = "") -> None:
+    """Notes that a job's work is done, also by hand. This ends its alert and its retries."""
+    _path(home, kind, subject).unlink(missing_ok=True)
+
+
+def _path(home: Home, kind: JobKind, subject: str) -> Path:
+    return home.jobs / f"{kind}-{quote(subject, safe='')}.json"
