@@ -1,5 +1,4 @@
-"""Records of exchanges for the audit log, metrics and traces, without any text."""
+"""Records of exchanges for the audit log, metrics and traces, without any text.
 
-from tondo.genai_gateway.records.record import Record
-
-__all__ = ["Record"]
+Nothing is imported here: every command and replica uses ``chain``, and must not load the gateway.
+"""
