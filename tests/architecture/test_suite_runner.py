@@ -16,6 +16,8 @@ from tests.suites.definitions import DEFINITIONS, ROOT, load_suites
 from tests.suites.runner import RESULTS, Result
 from tests.suites.schedule import Budget, candidates
 
+pytestmark = pytest.mark.thorough
+
 SUITES = """
 [quick]
 about = "fast"

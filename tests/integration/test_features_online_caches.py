@@ -144,6 +144,7 @@ def test_a_shared_cache_in_redis(
     assert finding() == "broken"
 
 
+@pytest.mark.thorough
 def test_a_killed_cache_actor_is_missed_by_nobody(ray_session: None, tmp_path: Path) -> None:
     """Kill -9 under reads: every answer is right, and the actors answer again without a restart."""
     import ray

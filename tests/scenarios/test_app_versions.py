@@ -16,6 +16,7 @@ from tests.traffic import Traffic
 pytestmark = pytest.mark.timeout(600)
 
 
+@pytest.mark.thorough
 def test_alias_flips_fail_no_request(
     platform: Installation, served: int, second: int, movable: None, bodies: Sequence[Body]
 ) -> None:

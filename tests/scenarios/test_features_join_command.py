@@ -337,6 +337,7 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize("name", MISTAKES)
+@pytest.mark.thorough
 def test_a_mistake_is_told_and_nothing_is_written(
     shop: Shop,
     tmp_path: Path,

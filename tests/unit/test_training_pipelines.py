@@ -181,6 +181,7 @@ def check_equal(package: Package, estimator: Any, dataset: Dataset, rows: pa.Tab
 @pytest.mark.parametrize(
     "name", [*AS_ONNX, *(pytest.param(name, marks=pytest.mark.thorough) for name in WITH_SKLEARN)]
 )
+@pytest.mark.thorough
 def test_a_pipeline_answers_as_in_its_own_library(
     dataset: Dataset, many: pa.Table, tmp_path: Path, name: str
 ) -> None:
