@@ -31,9 +31,11 @@ class WheelLayout(BuildHookInterface):  # type: ignore[type-arg]
         """Prepares a wheel. An editable install imports ``tondo.py`` itself, so it has no names."""
         if version == "standard":
             build_data["force_include"].update(_PLACES)
-        if _compile(Path(self.root, f"{_NATIVE}.c"), Path(self.root, f"{_NATIVE}.abi3.so")):
+        module = Path(self.root, f"{_NATIVE}.abi3.so")
+        if _compile(Path(self.root, f"{_NATIVE}.c"), module):
             build_data["artifacts"].append(f"{_NATIVE}.abi3.so")
         else:
+            module.unlink(missing_ok=True)  # an earlier build may not match the source
             self.app.display_warning("Nothing was compiled, so predictions will take longer.")
 
 
