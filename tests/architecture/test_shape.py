@@ -79,6 +79,18 @@ def test_tests_say_what_they_promise(test_modules: list[Any]) -> None:
     assert silent == []
 
 
+def test_nested_properties_are_marked(test_modules: list[Any]) -> None:
+    """Hypothesis marks only tests that have ``@given`` themselves, and fuzzing needs the mark."""
+    for module in test_modules:
+        decorators = [
+            (function.name, ast.unparse(decorator))
+            for function in module.functions()
+            for decorator in function.decorator_list
+        ]
+        if any(text.startswith("given(") and name[:5] != "test_" for name, text in decorators):
+            assert "pytest.mark.hypothesis" in [text for _, text in decorators], module.path
+
+
 def test_no_unit_test_starts_ray(test_modules: list[Any]) -> None:
     """Only integration tests and scenarios import Ray or ask for the shared cluster."""
     kinds = ("tests/unit/", "tests/properties/", "tests/contracts/", "tests/architecture/")

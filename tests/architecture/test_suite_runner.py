@@ -582,10 +582,11 @@ def pytest_collection_modifyitems(items):
     ("file", "text"),
     [
         ("pytest.ini", PYTEST_INI.replace("addopts =", "addopts = -k first")),
+        ("pytest.ini", PYTEST_INI.replace("addopts =", "addopts = --lf")),
         ("checks/conftest.py", "def pytest_collection_modifyitems(items): del items[1:]"),
         ("checks/conftest.py", DROPPING_WRAPPER),
     ],
-    ids=["option", "hook", "wrapper"],
+    ids=["option", "last failed", "hook", "wrapper"],
 )
 def test_a_permanent_filter_fails_the_suite(repository, file, text):
     """It would leave tests out of every run."""
@@ -594,6 +595,43 @@ def test_a_permanent_filter_fails_the_suite(repository, file, text):
         "checks/test_left.py", HEADER + "def test_first(): pass\ndef test_second(): pass"
     )
     assert repository.run("run", "left") == 1
+
+
+HANGING_TEARDOWN = """
+import threading
+
+@pytest.fixture
+def server():
+    yield
+    if not threading.Event().wait(30):
+        first_try("outlasted")
+
+def test_fails(server):
+    raise AssertionError
+"""
+
+
+def test_the_teardown_of_a_failed_test_has_a_time_limit(repository):
+    """A broken platform may not stop, and the run would never end."""
+    options = "addopts = -p pytest_timeout --timeout=1"
+    repository.write("pytest.ini", PYTEST_INI.replace("addopts =", options))
+    repository.write("checks/test_left.py", HEADER + HANGING_TEARDOWN)
+    assert repository.run("run", "left") == 1
+    report = json.loads((repository.root / RESULTS / "left.json").read_text())
+    assert list(report["failed"]) == ["checks/test_left.py::test_fails"]
+    assert not (repository.root / "outlasted.tries").exists()
+
+
+def test_a_deleted_file_is_a_recent_change(repository):
+    """Its suite goes before one whose source changed earlier."""
+    repository.write("source/right/more.py", "")
+    repository.commit()
+    repository.write("source/left/code.py", "changed = True")
+    repository.commit()
+    repository.git("rm", "-q", "source/right/more.py")
+    repository.commit()
+    checkout, suites = Checkout(repository.root), load_suites(repository.root)
+    assert (checkout.age(suites["right"]), checkout.age(suites["left"])) == (1, 2)
 
 
 SKIPS = """

@@ -109,7 +109,8 @@ class Checkout:
 
     def age(self, suite: Suite) -> int:
         """How recently the suite's inputs changed: 0 if uncommitted, 1 in HEAD, and so on."""
-        inputs = self.inputs(suite)
+        deleted = {file for file in self._deleted if matches(file, suite.protects)}
+        inputs = self.inputs(suite) | deleted
         ages = (age for age, files in enumerate(self._history) if not inputs.isdisjoint(files))
         return next(ages, len(self._history))
 
@@ -126,6 +127,10 @@ class Checkout:
         untracked = self._git("ls-files", "--others", "--exclude-standard")
         log = self._git("log", f"-{_RECENT_COMMITS}", "--name-only", "--format=%x00")
         return [changed.splitlines() for changed in (uncommitted + untracked + log).split("\0")]
+
+    @cached_property
+    def _deleted(self) -> set[str]:
+        return set().union(*self._history).difference(self.files)
 
     @cached_property
     def _suites(self) -> dict[str, Suite]:

@@ -23,6 +23,7 @@ _NEVER_RETRIED = (assert_eventually.__name__, "__exit__", pytest.FixtureDef.fini
 _ALLOCATIONS_PER_COLLECTION = 50_000
 _ORPHAN = pytest.StashKey[bool]()
 _FILTERED = pytest.StashKey[bool]()
+_TIME_LIMIT = pytest.StashKey[object]()
 _FIXTURE_SECONDS = pytest.StashKey[Counter[str]]()
 
 
@@ -50,7 +51,8 @@ def pytest_collection_modifyitems(
     """Keeps the tests of the chosen suite, once conftest.py has added its marks."""
     collected = len(items)
     yield
-    config.stash[_FILTERED] = len(items) < collected  # by -k, -m, --deselect or another hook
+    # -k, -m, --deselect and other hooks have filtered by now; --last-failed does so elsewhere.
+    config.stash[_FILTERED] = len(items) < collected or config.getoption("lf", default=False)
     suites = load_suites(config.rootpath)
     chosen = suites[name] if (name := config.getoption("--suite")) else None
     kept, dropped = [], []
@@ -102,6 +104,20 @@ def pytest_runtest_makereport(
     report.filtered = item.config.stash[_FILTERED]
     report.retryable = _is_retryable(item, call)
     return report
+
+
+@pytest.hookimpl(tryfirst=True, optionalhook=True)
+def pytest_timeout_set_timer(item: pytest.Item, settings: object) -> None:
+    """Remembers the test's time limit, and leaves the timer to pytest-timeout."""
+    item.stash[_TIME_LIMIT] = settings
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_exception_interact(node: pytest.Item | pytest.Collector) -> Generator[None]:
+    """Restarts the timer, which pytest-timeout stops at a failure: the teardown may hang too."""
+    yield
+    if limit := node.stash.get(_TIME_LIMIT, None):
+        node.config.hook.pytest_timeout_set_timer(item=node, settings=limit)
 
 
 def _is_retryable(item: pytest.Item, call: pytest.CallInfo[None]) -> bool:

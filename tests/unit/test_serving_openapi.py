@@ -84,6 +84,7 @@ def test_every_route_is_in_the_document(app: PredictionApp) -> None:
     ("path", "mode", "examples"),
     [(ALL, GenerationMode.POSITIVE, 3), *((ONE, mode, 10) for mode in GenerationMode)],
 )
+@pytest.mark.hypothesis
 def test_a_fuzzer_finds_nothing(
     app: PredictionApp, path: str, mode: GenerationMode, examples: int
 ) -> None:
