@@ -13,7 +13,7 @@ from tondo.app.control.quotas import WINDOW, Used, deployments_of, quotas_of, sp
 from tondo.app.control.resources import Resource, Status, Stored
 from tondo.app.control.runs import OPEN
 from tondo.app.control.specs import QuotaSpec
-from tondo.app.errors import Conflict
+from tondo.app.errors import QuotaUsedUp
 from tondo.app.models.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
 from tondo.app.models.costs import run_costs
 from tondo.app.models.request import family_of, job_of
@@ -101,7 +101,7 @@ def training_slot(platform: Platform, family: str, run: str) -> Iterator[None]:
 
 def _refuse(why: str) -> None:
     if why:
-        raise Conflict(why, "Wait for the others, or ask an operator to raise the quota.")
+        raise QuotaUsedUp(why, "Wait for the others, or ask an operator to raise the quota.")
 
 
 def with_usage(platform: Platform, quota: Stored) -> Stored:
