@@ -27,7 +27,7 @@ from tondo.app.lifecycle.audit_rows import (
 )
 from tondo.app.lifecycle.record_marks import MARK, lost_records
 from tondo.app.platform.change_record import MLFLOW, PLATFORM, lines_after, recorded_changes, settle
-from tondo.app.platform.changes import ACCESS
+from tondo.app.platform.changes import ACCESS, Change
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_length, read_moment, written
 from tondo.genai_gateway.records.chain import last_line, verify_audit
@@ -44,6 +44,7 @@ _NOTED = (ACCESS, "Job", KEY, "LlmKey", MLFLOW, PLATFORM, "Prompt", "Table", "Wo
 _POLL_SECONDS = 0.5
 _FURTHEST = 20_000
 """So many entries of each log are searched for the latest changes."""
+_RECENT_BYTES = 400 * _FURTHEST
 _HASH_DIGITS = 12
 Read = Callable[..., Sequence[Event | AuditEntry]]
 
@@ -198,7 +199,7 @@ def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> 
 
     Each has the ``project`` that its resource was in, or "" if the record does not say.
     """
-    keys = [change for change in joined(recorded_changes(platform)) if change.kind == KEY]
+    keys = [change for change in joined(_recent_changes(platform)) if change.kind == KEY]
     with platform.catalog() as catalog, platform.gallery() as gallery:
         audit, look = cast(Audit, gallery), 2 * limit
         while True:
@@ -212,11 +213,21 @@ def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> 
             changes += [(*of_entry(entry), "") for entry in entries]
             changes += [(*of_change(change), "") for change in keys]
             changes.sort(key=itemgetter(0), reverse=True)
-            rows = ({"at": written(at), **row, "project": project} for at, row, project in changes)
+            # Before this time, a log that was not read to its start may have more.
+            starts = [events[0].at] if events and catalog.position() > look else []
+            starts += [entries[0].at] if entries and audit.position() > look else []
+            since = max(starts, default=0) if look <= _FURTHEST else 0
+            rows = ({"at": written(at), **r, "project": p} for at, r, p in changes if at >= since)
             shown = list(islice(filter(is_shown, rows), limit))
-            if len(shown) == limit or look > _FURTHEST:
+            if len(shown) == limit or not since:
                 return shown
             look *= 10
+
+
+def _recent_changes(platform: Platform) -> Iterator[Change]:
+    """The end of the log of other changes. The console reads it every few seconds."""
+    start = _line_before(platform, max(_line_before(platform).position - _RECENT_BYTES, 0))
+    return (change for _, _, change in lines_after(platform, start.position))
 
 
 def follow(platform: Platform, token: str = NOW) -> Iterator[Data]:
