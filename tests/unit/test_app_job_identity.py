@@ -148,6 +148,14 @@ def test_commands_and_python_act_as_the_submitter(world: World, tondo: Tondo) ->
         python_api.open().down()
 
 
+def test_a_member_reads_the_logs_from_a_job(world: World, tondo: Tondo) -> None:
+    """The command needs no direct access to the platform."""
+    world.submit(world.key("bob", "owner"))
+    _without_ray(world)
+    world.enter()
+    assert tondo("logs").code == 0
+
+
 def test_the_driver_keeps_its_identity_if_the_variable_is_removed(world: World) -> None:
     """Ray describes the job to its driver a second time."""
     world.submit(world.key("bob", "owner"))
