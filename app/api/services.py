@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 
-from tondo.app.errors import DamagedData, TondoError, Unavailable
+from tondo.app.control.alerts import failure_of
+from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.lifecycle.service_health import running_services
 from tondo.app.platform.change_record import PLATFORM, failure_on_record, on_record
 from tondo.app.platform.cluster import Cluster, connected
@@ -77,9 +78,9 @@ def resume_services(platform: Platform) -> list[str]:
 def _resume(platform: Platform, cluster: Cluster, service: Service) -> str:
     try:
         _deploy(platform, cluster, service, _RESUME_TIMEOUT_S)
-    except TondoError as error:
+    except Exception as error:  # also a missing extra, and Ray's own errors
         retry = f"Once that is fixed, run: {service.command} start"
-        return f"warning: the {service.title} is down: {error.what}. {retry}"
+        return f"warning: the {service.title} is down: {failure_of(error).why}. {retry}"
     return f"started the {service.title}"
 
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from dataclasses import replace
 
-from tondo.app.api.services import resume_services
+from tondo.app.api.services import _resume, resume_services
 from tondo.app.control.alerts import Unknown
 from tondo.app.control.outages import Stopped, part_findings
 from tondo.app.lifecycle.service_health import ServiceCheck
+from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import open_platform
 from tondo.app.platform.services import GATEWAY, MLFLOW, set_started, started_services
 from tondo.features.durations import MINUTE
@@ -33,6 +35,14 @@ def test_a_damaged_record_is_reported_and_does_not_stop_the_platform(tondo):
     platform.home.services.write_text("{")
     (line,) = resume_services(platform)
     assert "services.json is damaged" in line
+
+
+def test_a_service_that_cannot_be_imported_does_not_stop_the_platform(tondo, monkeypatch):
+    """After an upgrade without its extra, `tondo up` must still serve predictions."""
+    monkeypatch.setitem(sys.modules, "tondo.app.api.tracking.on_ray", None)
+    line = _resume(open_platform(), Cluster("x", "", "", "", {}, 0, 0.0), MLFLOW)
+    assert line.startswith("warning: the MLflow server is down: ModuleNotFoundError")
+    assert line.endswith("run: tondo mlflow start")
 
 
 def test_a_service_that_stays_down_raises_an_alert(tondo):
