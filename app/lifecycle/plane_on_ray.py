@@ -47,7 +47,7 @@ from tondo.app.platform.cluster import NAMESPACE, Cluster, actor_names
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.entry_point import BACKGROUND
 from tondo.app.platform.job_outcomes import Outcome, outcome
-from tondo.app.platform.jobs import forget, open_jobs, submit
+from tondo.app.platform.jobs import CHORES, forget, open_jobs, submit
 from tondo.app.platform.other_nodes import Follower, Publisher, disown, keep, without_home
 from tondo.app.platform.work import Desk
 from tondo.app.rules.happenings import Registry
@@ -184,7 +184,11 @@ class RayJobs:
     def start(self, kind: str, subject: str, command: Sequence[str]) -> bool:
         """Starts a job, unless one of its kind is running; returns whether it did."""
         cluster, name = self.platform.cluster(), f"{kind}-{subject}"
-        if cluster is None or any(job.startswith(f"{kind}-") for job in open_jobs(cluster)):
+        assert kind in CHORES, "teams could take this id"
+        if cluster is None:
+            return False
+        # A team may give its own job such an id.
+        if any(job.startswith(f"{kind}-") and not team for job, team in open_jobs(cluster).items()):
             return False
         forget(cluster, name)  # Ray keeps the record of each job for ever, and reads them all
         submit(cluster, name, [BACKGROUND, *command], {"for": subject}, niceness=10)
