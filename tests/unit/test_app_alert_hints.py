@@ -43,7 +43,7 @@ def assert_runs(arguments: list[str]) -> None:
     while hasattr(command, "commands"):
         command, rest = command.commands[rest[0]], rest[1:]
     options = command.make_context("tondo", list(rest)).params
-    if arguments[0] == "rollout" and arguments[1] not in ("resume", "status"):
+    if arguments[0] == "rollout" and arguments[1] not in ("check", "resume", "status"):
         assert options["reason"], arguments
 
 
