@@ -47,7 +47,8 @@ class Inboxes:
                 for event in self._bodies("pagerduty")
                 if event["routing_key"] == key
             ]
-        told["mail"] = [_in_text(mail["Subject"], "Ended:") for mail in list(self.mails)]
+        # A subject that was folded onto a line of its own begins with a space.
+        told["mail"] = [_in_text(mail["Subject"].strip(), "Ended:") for mail in list(self.mails)]
         return told | {"alertmanager": list(self._changes_in_alertmanager())}
 
     def _changes_in_alertmanager(self) -> Iterator[Notification]:
