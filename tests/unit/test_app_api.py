@@ -191,7 +191,8 @@ def test_other_projects_do_not_exist(client: TestClient, key: Key) -> None:
         answer = ask(client, route, stranger)
         if needs.scope is Scope.CHOSEN and answer.status_code == 200:
             own = route == ("GET", "/openapi.json")
-            assert own or not re.search("shop|fraud|spending|payments", answer.text), route
+            text = answer.text.replace("spending:*", "")  # the audit log repeats what they sent
+            assert own or not re.search("shop|fraud|spending|payments", text), route
         else:
             assert answer.status_code in (403, 404), route
 
