@@ -17,6 +17,7 @@ from uuid import uuid4
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.database import DirectoryBasedExampleDatabase
 from hypothesis.internal.conjecture import providers
 
 if TYPE_CHECKING:
@@ -43,7 +44,10 @@ settings.register_profile(
     max_examples=int(os.environ.get("EXAMPLES", "50")),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow],
-    derandomize=False,  # the default changes when CI is set
+    # These two defaults change when CI is set. Without a database, the next run would forget a
+    # counterexample, and could pass without a fix.
+    derandomize=False,
+    database=DirectoryBasedExampleDatabase(ROOT / ".hypothesis" / "examples"),
     print_blob=True,
 )
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "quick"))

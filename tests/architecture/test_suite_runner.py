@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from tests.suites import __main__ as command
-from tests.suites.changes import RECORD, Checkout, Pass, read_passes, record_pass
+from tests.suites.changes import RECORD, Checkout, Pass, read_passes, record_pass, revoke_pass
 from tests.suites.definitions import DEFINITIONS, ROOT, load_suites
 from tests.suites.runner import RESULTS, Result
 from tests.suites.schedule import Budget, candidates
@@ -328,6 +328,30 @@ def test_the_complete_run_resumes_with_failed_and_changed_suites(repository, sim
     assert simulated.ran == []
     assert repository.run("all") == 0
     assert len(simulated.ran) == 5
+
+
+def test_resuming_runs_a_suite_that_failed_for_someone_else(repository, simulated):
+    """Their record arrives with a pull, while this clone still remembers its own pass."""
+    assert repository.run("all") == 0
+    revoke_pass(repository.root / RECORD, "left")
+    simulated.ran = []
+    assert repository.run("all", "--resume") == 0
+    assert simulated.ran == ["left"]
+
+
+@pytest.mark.parametrize("arguments", ["all", "run left right", "ci --seconds 9999"])
+def test_a_run_stops_when_the_dependencies_change(repository, monkeypatch, capsys, arguments):
+    """Later suites would pass with the old packages, and be recorded for the new ones."""
+
+    def run_suite(checkout, suite, arguments):
+        if not (repository.root / "requirements-dev.lock").exists():
+            repository.write("requirements-dev.lock", "ray==3")
+        return Result(suite.name, passed=1)
+
+    monkeypatch.setattr(command, "run_suite", run_suite)
+    assert repository.run(*arguments.split()) == 2
+    assert "dependencies changed" in capsys.readouterr().err
+    assert sorted(repository.affected()) == ["left", "right", "wide"]
 
 
 def test_the_complete_run_fails_if_files_change_after_their_suite(repository, monkeypatch, capsys):

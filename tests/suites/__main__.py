@@ -46,16 +46,17 @@ def _dispatch(options: argparse.Namespace, root: Path) -> int:
     if options.command != "run" and (variables := [v for v in _OVERRIDES if os.environ.get(v)]):
         names = " ".join(variables)
         raise CheckoutError(f"{names} could leave tests out of this run. Hint: unset {names}")
+    installed = Checkout(root).dependencies()
     if options.command == "ci":
-        results = _run_ci(root, suites, options.seconds)
+        results = _run_ci(root, suites, installed, options.seconds)
     elif options.command == "all":
-        results = _run_all(root, suites, options.resume)
+        results = _run_all(root, suites, installed, options.resume)
     else:
         if unknown := [name for name in options.suites if name not in (*suites, "affected")]:
             print(f'Suite "{unknown[0]}" not found. Hint: run make suites', file=sys.stderr)
             return 2
         chosen = _choose(root, suites, options.suites)
-        results = [_run(root, suite, shlex.split(options.pytest)) for suite in chosen]
+        results = [_run(root, suite, installed, shlex.split(options.pytest)) for suite in chosen]
     _print_summary(results)
     if any(result.failed for result in results):
         return 1
@@ -91,13 +92,21 @@ def _choose(root: Path, suites: Mapping[str, Suite], names: Iterable[str]) -> li
     return chosen
 
 
-def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Result:
-    """Runs a suite. It counts as passed only if all of its tests ran and passed."""
-    print(f"\n=== {suite.name}: {suite.about}", flush=True)
+def _run(
+    root: Path, suite: Suite, installed: list[bytes], pytest_arguments: Sequence[str] = ()
+) -> Result:
+    """Runs a suite. It counts as passed only if all of its tests ran and passed.
+
+    ``installed`` are the dependencies at the start of the command, when make installed them.
+    """
     checkout = Checkout(root)
+    if checkout.dependencies() != installed:
+        raise CheckoutError(
+            "The dependencies changed during the run. Hint: run the command again to install them."
+        )
+    print(f"\n=== {suite.name}: {suite.about}", flush=True)
     modified_times, digest = checkout.modified_times(suite), checkout.digest(suite)
-    # The quick suite always runs, so an everyday `make test` need not change a tracked file.
-    records = [_PROGRESS] if suite.name == QUICK else [_PROGRESS, RECORD]
+    records = _records(suite)
     try:
         result = run_suite(checkout, suite, pytest_arguments)
     except (KeyboardInterrupt, SystemExit):  # perhaps because a test had failed
@@ -117,16 +126,17 @@ def _run(root: Path, suite: Suite, pytest_arguments: Sequence[str] = ()) -> Resu
     return result
 
 
-def _run_all(root: Path, suites: Mapping[str, Suite], resume: bool) -> list[Result]:
+def _run_all(
+    root: Path, suites: Mapping[str, Suite], installed: list[bytes], resume: bool
+) -> list[Result]:
     if not resume:
         (root / _PROGRESS).unlink(missing_ok=True)
     results = []
     for suite in suites.values():
-        earlier = read_passes(root / _PROGRESS).get(suite.name)
-        if earlier and earlier.digest == Checkout(root).digest(suite):
+        if earlier := _current_pass(Checkout(root), suite):
             print(f"=== {suite.name}: already passed, in {earlier.seconds} s")
             continue
-        results.append(_run(root, suite))
+        results.append(_run(root, suite, installed))
     # CI compares its own time for the quick suite with this one, to see how fast its machine is.
     if (quick := read_passes(root / _PROGRESS).get(QUICK)) and quick.digest:
         record_pass(root / RECORD, QUICK, quick)
@@ -137,15 +147,25 @@ def _run_all(root: Path, suites: Mapping[str, Suite], resume: bool) -> list[Resu
 
 def _not_passed(root: Path, suites: Mapping[str, Suite]) -> list[str]:
     """The suites that have not passed in this clone with the files as they are now."""
-    checkout, passes = Checkout(root), read_passes(root / _PROGRESS)
-    return [
-        name
-        for name, suite in suites.items()
-        if name not in passes or passes[name].digest != checkout.digest(suite)
-    ]
+    checkout = Checkout(root)
+    return [name for name, suite in suites.items() if not _current_pass(checkout, suite)]
 
 
-def _run_ci(root: Path, suites: Mapping[str, Suite], seconds: float) -> list[Result]:
+def _current_pass(checkout: Checkout, suite: Suite) -> Pass | None:
+    """The suite's pass with the current files, unless someone has seen it fail since."""
+    digest = checkout.digest(suite)
+    passes = [read_passes(checkout.root / record).get(suite.name) for record in _records(suite)]
+    return passes[0] if all(each and each.digest == digest for each in passes) else None
+
+
+def _records(suite: Suite) -> list[str]:
+    # The quick suite always runs, so an everyday `make test` need not change a tracked file.
+    return [_PROGRESS] if suite.name == QUICK else [_PROGRESS, RECORD]
+
+
+def _run_ci(
+    root: Path, suites: Mapping[str, Suite], installed: list[bytes], seconds: float
+) -> list[Result]:
     passes = read_passes(root / RECORD)
     queue = candidates(suites.values(), Checkout(root), passes)
     _print_names("Affected", [candidate.suite.name for candidate in queue if candidate.affected])
@@ -154,7 +174,7 @@ def _run_ci(root: Path, suites: Mapping[str, Suite], seconds: float) -> list[Res
     results = []
 
     def run(suite: Suite) -> None:
-        results.append(_run(root, suite))
+        results.append(_run(root, suite, installed))
         if suite.name in passes:
             budget.observe(passes[suite.name].seconds, results[-1].seconds)
 

@@ -103,6 +103,11 @@ class Checkout:
             total.update(hashlib.sha256(path.read_bytes()).digest())
         return total.hexdigest()[:16]
 
+    def dependencies(self) -> list[bytes]:
+        """The contents of the files that all suites share, which decide what is installed."""
+        shared = (file for file in self.files if matches(file, _SHARED_INPUTS))
+        return [(self.root / file).read_bytes() for file in shared]
+
     def modified_times(self, suite: Suite) -> dict[str, int]:
         """When each input was last written. Unlike the digest, this shows an undone change."""
         return {file: (self.root / file).stat().st_mtime_ns for file in self.inputs(suite)}
