@@ -87,6 +87,7 @@ def on_call(tmp_path):
 
 
 @pytest.mark.parametrize("seed", range(2))
+@pytest.mark.thorough
 def test_each_receiver_hears_each_change_once_despite_outages_and_restarts(on_call, seed):
     """Receivers share a host. One that is up is never behind because another is down."""
     names = ["/slack/a", "/slack/b", "pager1", "pager2", "/hook"]

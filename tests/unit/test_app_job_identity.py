@@ -181,6 +181,7 @@ def test_the_driver_keeps_its_identity_if_the_variable_is_removed(world: World) 
         "models prune --yes",
     ],
 )
+@pytest.mark.thorough
 def test_the_operators_commands_are_refused(world: World, tondo: Tondo, command: str) -> None:
     """Before they do anything."""
     world.submit(world.key("bob", "owner"))
@@ -305,6 +306,7 @@ def test_a_job_trains_its_own_code_in_its_own_process(world: World, tondo: Tondo
     ("setting", "allowed"), [("on", {"owner"}), ("developers", {"owner", "developer"}), ("off", ())]
 )
 @pytest.mark.parametrize("role", ["owner", "developer"])
+@pytest.mark.thorough
 def test_the_setting_says_who_may_send_code(
     world: World, setting: str, allowed: set[str], role: str
 ) -> None:
