@@ -1,16 +1,15 @@
 """Measures the rows that a project has received and the bytes that it stores.
 
-Nothing is recorded for this, so nothing can be lost in a restart. Events are counted in their log,
-and all other rows by the lake's snapshots. Snapshots that only copy events from a log are left out.
+Events are counted in their log, and all other rows by the lake's snapshots, so nothing can be lost
+in a restart. Only the snapshots since the last measurement are read.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import cache, partial
-from itertools import pairwise
 from typing import Any
 
 import orjson
@@ -20,10 +19,13 @@ from tondo.app.control.chains import homes_of_logs
 from tondo.app.control.data_quotas import GB, DataUsage, data_quotas_of
 from tondo.app.control.resources import Resource
 from tondo.app.platform.compose import Platform
-from tondo.features.durations import DAY
-from tondo.features.offline.lake import MARK, History, Lake
+from tondo.app.platform.footprints import Footprints
+from tondo.features.durations import DAY, HOUR
+from tondo.features.offline.footprint import Footprint, loads
+from tondo.features.offline.lake import MARK
+from tondo.features.offline.upkeep import KeptLake
 from tondo.features.sources import DEAD_LETTERS, Source
-from tondo.features.stream.landing import is_landing, landed_offsets
+from tondo.features.stream.landing import landed_offsets
 from tondo.features.stream.log import EventLog
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 
@@ -54,51 +56,101 @@ class _Partition:
         return size * count // max(len(sample), 1)
 
 
+@dataclass(frozen=True, slots=True)
+class _Definitions:
+    """What a revision of the catalog says about a project's data.
+
+    ``tables`` are those of its sources, ``all_tables`` those of all sources, and ``logs`` has the
+    project of each prediction log. Of its ``streams``, the ``running`` ones are not deleted.
+    """
+
+    revision: str
+    tables: frozenset[str]
+    all_tables: frozenset[str]
+    logs: Mapping[str, str]
+    streams: Sequence[Source]
+    running: frozenset[str | None]
+
+    @classmethod
+    def read(cls, catalog: Catalog, project: str) -> _Definitions:
+        revision, current = catalog.revision(), _sources(catalog.resources("Source"))
+        sources = [*_sources(catalog.replaced("Source")), *current]
+        return cls(
+            revision,
+            frozenset(source.table for source in _latest(sources, "table", project)),
+            frozenset(source.table for _, source in sources),
+            _prediction_logs(catalog),
+            _latest(sources, "stream", project),
+            frozenset(source.stream for source in _latest(current, "stream", project)),
+        )
+
+
 class UsageMeter:
     """Measures projects, for one thread at a time. A measurement is usable until ``close``."""
 
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
-        self._lake: Lake | None = None
+        self._lake: tuple[KeptLake, Footprints] | None = None
+        self._definitions: dict[str, _Definitions] = {}
         self._logs: dict[tuple[str, int], Any] = {}
 
     def measure(self, project: str) -> DataUsage:
         """The current usage of a project. Raises Unavailable if a store does not respond."""
         now = self._platform.clock.now()
-        with self._platform.catalog() as catalog:
-            current, former = catalog.resources("Source"), catalog.replaced("Source")
-            logs = _prediction_logs(catalog)
-        if self._lake is None and self._platform.has_lake:
-            self._lake = self._platform.lake()
-        sources = _latest([*former, *current], "table", project)
-        streams = self._with_logs(project, current, former)
+        definitions = self._definitions_of(project)
         # The logs are read before the lake, so that events which land meanwhile are not missed.
-        partitions = [(source, self._partitions(source)) for source in streams]
-        received, others = self._histories(project, sources, logs, [*former, *current])
-        rows_since = partial(_rows_since, received, [p for _, some in partitions for p in some])
+        streams = [(source, self._partitions(source)) for source in self._with_logs(definitions)]
+        received, others = self.tables(project)
+        partitions = [partition for _, some in streams for partition in some]
         return DataUsage(
             at=now,
-            rows_since=cache(rows_since),
-            lake_bytes=sum(h.snapshots[-1].bytes for h in (*received, *others) if h.snapshots),
-            log_bytes=sum(self._log_bytes(source, some, now - DAY) for source, some in partitions),
-            replaced_bytes=sum(map(_replaced_bytes, received)),
+            rows_since=cache(partial(_rows_since, list(received.values()), partitions)),
+            lake_bytes=sum(table.bytes for table in (*received.values(), *others)),
+            log_bytes=sum(_log_bytes(*stream, received, now - DAY) for stream in streams),
+            replaced_bytes=sum(table.replaced_bytes for table in received.values()),
         )
+
+    def tables(self, project: str) -> tuple[dict[str, Footprint], list[Footprint]]:
+        """The project's tables whose rows count as received, and those that only take space."""
+        if self._lake is None:
+            if not self._platform.has_lake:
+                return {}, []
+            lake = self._platform.lake()
+            self._lake = lake, Footprints(lake, self._platform.home.run / "footprints")
+        (lake, footprints), known = self._lake, self._definitions_of(project)
+        received, others = dict[str, Footprint](), list[Footprint]()
+        for name, version in lake.versions().items():
+            table, log = name.removesuffix(DEAD_LETTERS), family_table(name)
+            if name in known.tables or table in known.tables:
+                received[name] = footprints.get(name, version)
+            elif known.logs.get(log) == project:
+                others.append(footprints.get(name, version))
+            elif table in known.all_tables or log in known.logs:
+                continue
+            elif (footprint := footprints.get(name, version)).marks.get(TABLE_PROJECT) == project:
+                received[name] = footprint
+        return received, others
 
     def close(self) -> None:
         """Closes the logs that were read."""
         while self._logs:
             self._logs.popitem()[1].close()
 
-    def _with_logs(
-        self, project: str, current: Sequence[Resource], former: Sequence[Resource]
-    ) -> list[Source]:
+    def _definitions_of(self, project: str) -> _Definitions:
+        with self._platform.catalog() as catalog:
+            known = self._definitions.get(project)
+            if known is None or known.revision != catalog.revision():
+                known = self._definitions[project] = _Definitions.read(catalog, project)
+        return known
+
+    def _with_logs(self, definitions: _Definitions) -> list[Source]:
         """The project's sources that may have a log. Opening any other would create it."""
-        on_server = self._platform.settings.stream.log != "embedded"
-        running = {source.stream for source in _latest(current, "stream", project) if on_server}
+        on_server, logs = self._platform.settings.stream.log != "embedded", self._platform.home.log
         return [
             source
-            for source in _latest([*former, *current], "stream", project)
-            if source.stream in running or (self._platform.home.log / str(source.stream)).exists()
+            for source in definitions.streams
+            if (on_server and source.stream in definitions.running)
+            or (logs / str(source.stream)).exists()
         ]
 
     def _partitions(self, source: Source) -> list[_Partition]:
@@ -107,34 +159,6 @@ class UsageMeter:
             self._logs[key] = self._platform.event_log(*key)
         log = self._logs[key]
         return [_Partition(log, number, log.end(number)) for number in range(source.partitions)]
-
-    def _log_bytes(self, source: Source, partitions: Sequence[_Partition], start: int) -> int:
-        landed = [0] * len(partitions) if self._lake is None else landed_offsets(self._lake, source)
-        return sum(each.bytes_after(landed[each.number], start) for each in partitions)
-
-    def _histories(
-        self,
-        project: str,
-        sources: Sequence[Source],
-        logs: Mapping[str, str],
-        known: Iterable[Resource],
-    ) -> tuple[list[History], list[History]]:
-        """The project's tables whose rows count as received, and those that only take space."""
-        if (lake := self._lake) is None:
-            return [], []
-        own = {source.table for source in sources}
-        of_sources = {r.definition.table for r in known if isinstance(r.definition, Source)}
-        received, others = list[History](), list[History]()
-        for name in lake.tables():
-            if name in own or name.removesuffix(DEAD_LETTERS) in own:
-                received.append(lake.history(name))
-            elif logs.get(family_table(name)) == project:
-                others.append(lake.history(name))
-            elif name.removesuffix(DEAD_LETTERS) in of_sources or family_table(name) in logs:
-                continue
-            elif lake.describe(name).summary.get(TABLE_PROJECT) == project:
-                received.append(lake.history(name))
-        return received, others
 
 
 def usage_under(platform: Platform, quota: Resource) -> dict[str, dict[str, float]]:
@@ -149,15 +173,36 @@ def usage_under(platform: Platform, quota: Resource) -> dict[str, dict[str, floa
         }
 
 
-def _latest(resources: Iterable[Resource], field: str, project: str) -> list[Source]:
+def counted_snapshots(platform: Platform) -> frozenset[int]:
+    """The snapshots by which ``rows_per_day`` counts the last day's loads. They must not expire."""
+    if platform.settings.lake.snapshots_h * HOUR >= DAY or not platform.has_lake:
+        return frozenset()
+    with platform.catalog() as catalog:
+        quotas = catalog.resources("Quota")
+        projects = {each.project for each in catalog.resources("Source", "ModelFamily", "Project")}
+    lake, start, ids = platform.lake(), platform.clock.now() - DAY, set[int | None]()
+    with closing(UsageMeter(platform)) as meter:
+        for project in projects:
+            limits = (quota.rows_per_day for quota in data_quotas_of(quotas, project).values())
+            for table in meter.tables(project)[0] if any(limits) else ():
+                for before, load, _ in loads(lake.history(table)):
+                    ids.update((before, load.id) if load.at >= start else ())
+    return frozenset(id for id in ids if id is not None)
+
+
+def _sources(resources: Iterable[Resource]) -> list[tuple[str, Source]]:
+    """The project and the definition of each source."""
+    definitions = ((resource.project, resource.definition) for resource in resources)
+    return [(project, each) for project, each in definitions if isinstance(each, Source)]
+
+
+def _latest(sources: Iterable[tuple[str, Source]], field: str, project: str) -> list[Source]:
     """For each table or stream, the last source that had it, if that is the project's.
 
     Deleting a source leaves its data behind, so deleted ones count too.
     """
     latest = {
-        getattr(source, field): (resource.project, source)
-        for resource in resources
-        if isinstance(source := resource.definition, Source) and getattr(source, field)
+        getattr(each, field): (owner, each) for owner, each in sources if getattr(each, field)
     }
     return [source for owner, source in latest.values() if owner == project]
 
@@ -168,28 +213,14 @@ def _prediction_logs(catalog: Catalog) -> dict[str, str]:
     return {table_name(name): home for name, home in homes.items()}
 
 
-def _rows_since(tables: Sequence[History], partitions: Sequence[_Partition], start: int) -> int:
-    loaded = sum(rows for history in tables for at, rows in _loads(history) if at >= start)
+def _rows_since(tables: Sequence[Footprint], partitions: Sequence[_Partition], start: int) -> int:
+    loaded = sum(table.rows_since(start) for table in tables)
     return loaded + sum(partition.events_since(start) for partition in partitions)
 
 
-def _loads(history: History) -> Iterator[tuple[int, int]]:
-    """When a table was given rows that did not come from a log, and how many."""
-    before = 0
-    for index, snapshot in enumerate(history.snapshots):
-        follows_expired = index == 0 and snapshot.at != history.begun
-        added = snapshot.rows - before + snapshot.removed_rows
-        if added > 0 and not (follows_expired or is_landing(snapshot)):
-            yield snapshot.at, added
-        before = snapshot.rows
-
-
-def _replaced_bytes(history: History) -> int:
-    """The size of the files that loads have replaced, while the snapshot before them is kept."""
-    return sum(
-        after.removed_bytes
-        for before, after in pairwise(history.snapshots)
-        if after.removed_rows
-        and after.rows + after.removed_rows > before.rows  # keep= only removes
-        and before.until == after.at
-    )
+def _log_bytes(
+    source: Source, partitions: Sequence[_Partition], tables: Mapping[str, Footprint], start: int
+) -> int:
+    names = (source.table, f"{source.table}{DEAD_LETTERS}")
+    landed = landed_offsets([tables[name].marks for name in names if name in tables], source)
+    return sum(each.bytes_after(landed[each.number], start) for each in partitions)

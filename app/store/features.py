@@ -12,6 +12,7 @@ import orjson
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
 from tondo.app.store.large_work import ingest_files
+from tondo.app.store.load_lock import load_lock
 from tondo.app.store.online import to_materialize
 from tondo.app.store.storage_quota import StorageQuota
 from tondo.app.store.stream_ingest import ingest_stream
@@ -57,10 +58,7 @@ def put_in(
     """
     source = library.source(platform.called("Source", name))
     needed = _needed(library, source)
-    if stream:
-        return ingest_stream(platform, source, files, again, advance, format, needed)
     quota = StorageQuota.of_resource(platform, "Source", source.name)
-    quota.check_ingest(source, files, span, again, format=format, needed=needed)
     options: Data = {
         "clock": platform.clock,
         "progress": advance,
@@ -68,10 +66,14 @@ def put_in(
         "format": format,
         "needed": needed,
     }
-    if span is None:
-        done = _ingested(ingest_files(platform, source, files, again=again, **options))
-    else:
-        done = _ingested(replace_range(platform.lake(), source, files, span, **options))
+    with load_lock(quota):
+        if stream:
+            return ingest_stream(platform, source, files, again, advance, format, needed)
+        quota.check_ingest(source, files, span, again, format=format, needed=needed)
+        if span is None:
+            done = _ingested(ingest_files(platform, source, files, again=again, **options))
+        else:
+            done = _ingested(replace_range(platform.lake(), source, files, span, **options))
     views = [] if done["nothingToDo"] else to_materialize(platform, library, source)
     return done | ({"toMaterialize": views} if views else {})
 

@@ -20,7 +20,15 @@ from tondo.features.facts import ALWAYS, with_times
 from tondo.features.frozen import FrozenMap
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.known_rows import known_rows
-from tondo.features.offline.lake import MARK, Condition, Lake, TableSpec, digests_of, source_table
+from tondo.features.offline.lake import (
+    MARK,
+    REPEATED,
+    Condition,
+    Lake,
+    TableSpec,
+    digests_of,
+    source_table,
+)
 from tondo.features.offline.open_schema import Needed, with_open_schema
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.reading.column import Remarks
@@ -329,15 +337,15 @@ def dead_letter_name(source: Source) -> str:
 
 
 def store_dead_letters(
-    lake: Lake, source: Source, letters: Sequence[pa.Table], digest: str
+    lake: Lake, source: Source, letters: Sequence[pa.Table], digest: str, kept: int = 0
 ) -> None:
-    """Adds dead letters to their table, once for each digest."""
+    """Adds dead letters to their table, once for each digest. ``kept`` of them were accepted."""
     if not letters:
         return
     table = dead_letter_table(source)
     lake.create(table)
     try:
-        lake.append(table.name, list(letters), digest=digest)
+        lake.append(table.name, list(letters), digest=digest, summary={REPEATED: str(kept)})
     except Conflict:
         return  # an earlier attempt stored them, but did not finish
 
@@ -357,7 +365,7 @@ def typed_pieces(
             done += table.num_rows
             if progress is not None:
                 progress(task, done, max(done, total))
-    store_dead_letters(lake, intake.source, screen.dead, intake.digest)
+    store_dead_letters(lake, intake.source, screen.dead, intake.digest, screen.counts["unexpected"])
 
 
 def nothing_to_do(lake: Lake, intake: Intake) -> IngestReport:

@@ -29,6 +29,7 @@ class Snapshot:
     in UTC µs. ``kind`` is what the commit did: ``append``, ``replace`` or ``compact``.
     ``digest`` is the one that it was committed with. A ``replace`` took out ``removed_rows``, and
     files of ``removed_bytes``, which stay on disk as long as an earlier snapshot needs them.
+    ``repeated_rows`` of the added rows are dead letters that their source's table has too.
     """
 
     id: int
@@ -42,6 +43,7 @@ class Snapshot:
     digest: str = ""
     removed_rows: int = 0
     removed_bytes: int = 0
+    repeated_rows: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +124,8 @@ AT, KIND = "tondo.at", "tondo.kind"
 """The summary keys for the time of a commit (UTC µs) and for what it did."""
 REMOVED = "tondo.removed"
 """The summary key for the number of rows that a ``replace`` took out."""
+REPEATED = "tondo.repeated"
+"""The summary key for the number of added dead letters whose rows were kept."""
 PARTITION, OFFSET = "__partition", "__offset"
 """The hidden columns of a source's table: the position of a streamed event in its log."""
 DEFAULT_BUCKETS = 16

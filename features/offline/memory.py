@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.clock import Clock, SystemClock
+from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import (
     AT,
     KIND,
@@ -156,6 +157,15 @@ class MemoryLake:
     def history(self, name: str) -> History:
         """The snapshots of the table that are still kept."""
         return self._table(name).history()
+
+    def versions(self) -> dict[str, str]:
+        """A hash of each table's history."""
+        return {name: str(hash(self.history(name))) for name in self.tables()}
+
+    def footprint(self, name: str, known: Footprint) -> Footprint:
+        """The table's loads, from its whole history."""
+        footprint = Footprint(version=self.versions().get(name, ""))
+        return footprint.extended(self.history(name), self.describe(name).summary)
 
     def keeping_files(self) -> AbstractContextManager[None]:
         """Does nothing, since there are no files."""

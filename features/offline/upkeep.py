@@ -11,6 +11,7 @@ from typing import NamedTuple, Protocol
 
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict
+from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import Condition, Data, History, Lake, OnStep
 
 _DAY_TAG = re.compile(r"\d{4}-\d\d-\d\d")
@@ -118,6 +119,14 @@ class KeptLake(Lake, Protocol):
         Older snapshots do not change. ``data``, ``digest`` and errors are as in ``append``. Waits
         while another process replaces or compacts.
         """
+        ...
+
+    def versions(self) -> dict[str, str]:
+        """For each table, a text that changes whenever its snapshots do."""
+        ...
+
+    def footprint(self, name: str, known: Footprint) -> Footprint:
+        """The table's size and loads. ``known`` is an earlier result, or empty; it saves work."""
         ...
 
     def keeping_files(self) -> AbstractContextManager[None]:

@@ -24,6 +24,7 @@ from tondo.features.offline.ingest import (
     open_intake,
 )
 from tondo.features.offline.known_rows import known_rows
+from tondo.features.offline.lake import REPEATED
 from tondo.features.offline.lake_place import LakePlace
 from tondo.features.offline.open_schema import Needed
 from tondo.features.on_ray.runner import RayRunner
@@ -95,7 +96,8 @@ def ingest_on_ray(
             staged = run("stage", stage, pieces)
             if staged_letters := [one.letters for one in staged if one.letters is not None]:
                 with suppress(Conflict):  # an earlier attempt committed them, and failed afterwards
-                    lake.commit(letters, staged_letters, digest=intake.digest)
+                    kept = {REPEATED: str(sum(one.counts["unexpected"] for one in staged))}
+                    lake.commit(letters, staged_letters, digest=intake.digest, summary=kept)
             snapshot = lake.commit(source.table, [one.rows for one in staged], digest=intake.digest)
         except BaseException:
             _discard(lake, source.table, [piece.rows_id for piece in pieces])

@@ -8,8 +8,7 @@ processes land the same partition, one of them fails.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import Any
@@ -17,8 +16,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.offline.ingest import dead_letter_name, dead_letter_table
-from tondo.features.offline.lake import MARK, OFFSET, Lake, Snapshot, TableSpec, source_table
+from tondo.features.offline.ingest import dead_letter_table
+from tondo.features.offline.lake import MARK, OFFSET, Lake, TableSpec, source_table
 from tondo.features.sources import Source
 from tondo.features.stream.screen import Block
 
@@ -30,8 +29,6 @@ Events are freed without it, and scanning them took a fifth of a worker's time.
 """
 Judge = Callable[[int, int], Block | None]
 """Returns judged events from an offset on, up to a limit; None at the end."""
-_DIGEST = re.compile(r".+/\d+/\d+")
-"""The digest of landed events: stream, partition and first offset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,7 +120,7 @@ class Lander:
             self._append(self._letters, todo.letters, todo.marks.letters, todo.to)
 
     def _append(self, table: TableSpec, data: Any, mark: int, to: int) -> None:
-        digest = f"{self._place}/{mark}"
+        digest = f"{self._place}/{mark}"  # quotas recognize landed events by this form
         self._lake.append(table.name, data, digest=digest, summary={self._mark: str(to)})
 
     def _marks(self) -> Landed:
@@ -135,15 +132,8 @@ class Lander:
         return int(self._lake.describe(table.name).summary.get(self._mark, 0))
 
 
-def is_landing(snapshot: Snapshot) -> bool:
-    """Whether a snapshot added events from a log, as opposed to rows from elsewhere."""
-    return _DIGEST.fullmatch(snapshot.digest) is not None
-
-
-def landed_offsets(lake: Lake, source: Source) -> list[int]:
-    """For each partition, the end of the last events that the table or the dead letters got."""
-    tables = {source.table, dead_letter_name(source)}.intersection(lake.tables())
-    summaries = [lake.describe(name).summary for name in tables]
+def landed_offsets(summaries: Sequence[Mapping[str, str]], source: Source) -> list[int]:
+    """For each partition, the end of the last landed events, by the marks of a source's tables."""
     return [
         max((int(summary.get(_mark_of(source, partition), 0)) for summary in summaries), default=0)
         for partition in range(source.partitions)

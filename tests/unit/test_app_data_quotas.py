@@ -20,14 +20,16 @@ from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.resources import make, of_definition
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import TABLE_PROJECT, UsageMeter, usage_under
+from tondo.app.platform.data_usage import TABLE_PROJECT, UsageMeter, counted_snapshots, usage_under
 from tondo.app.platform.settings import load_settings
 from tondo.app.store.features import put_in
 from tondo.app.streaming.event_intake import EventIntake
 from tondo.app.streaming.processors import processors_here
-from tondo.features import Source
+from tondo.features import Expect, Source, col
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import Condition, TableSpec
+from tondo.features.offline.upkeep import Retention, judge
 from tondo.features.testing import ManualClock
 from tondo.serving.errors import OverQuota
 from tondo.serving.web.problem import headers_of, status_of
@@ -320,3 +322,64 @@ def test_the_usage_is_shown_for_quotas_that_limit_it(shop: Shop) -> None:
     rows, other = (make("Quota", "q", {"given": "shop", n: 9}) for n in ("rows_per_day", "views"))
     assert {p: u["rowsPerDay"] for p, u in usage_under(shop.platform, rows).items()} == {"shop": 3}
     assert usage_under(shop.platform, other) == {}
+
+
+def test_a_kept_row_that_fails_an_expectation_counts_once(shop: Shop) -> None:
+    """It is also among the dead letters."""
+    checked = replace(ORDERS, name="checked", table="lake.checked")
+    shop.apply(replace(checked, expect=Expect({"never": col("id") == "none"}, keep=True)))
+    assert shop.ingest("checked", shop.file(3))["rows"] == 3
+    assert shop.platform.lake().describe("lake.checked_dead_letters").rows == 3
+    assert shop.used()[0] == 3
+
+
+def test_concurrent_loads_cannot_exceed_the_quota_together(shop: Shop) -> None:
+    """Each of them would fit alone."""
+    shop.limit(rows_per_day=5)
+
+    def load(file: Path) -> None:
+        with suppress(Conflict):
+            shop.ingest("orders", file)
+
+    with ThreadPoolExecutor(3) as clients:
+        list(clients.map(load, [shop.file(3) for _ in range(3)]))
+    assert shop.used()[0] == 3
+
+
+def test_loads_count_for_a_day_even_if_snapshots_expire_sooner(shop: Shop) -> None:
+    """Maintenance keeps the snapshots that the count needs, and only for that long."""
+    settings = shop.platform.settings
+    lake = settings.lake.model_copy(update={"snapshots_h": 1, "days": 0})
+    platform = Platform(settings.model_copy(update={"lake": lake}), clock=shop.clock)
+    shop.limit(rows_per_day=30)
+    for rows in (2, 3, 4):
+        shop.ingest("orders", shop.file(rows))
+        shop.clock.advance(HOUR)
+    for wait, rows, kept in ((HOUR, 9, 3), (DAY, 0, 0)):
+        shop.clock.advance(wait)
+        assert len(counted_snapshots(platform)) == kept
+        verdict = judge(
+            platform.lake().history("lake.orders"),
+            Retention(HOUR, 0),
+            counted_snapshots(platform),
+            shop.clock.now(),
+        )
+        platform.lake().retain("lake.orders", verdict, 0)
+        assert shop.used()[0] == rows
+
+
+def test_a_measurement_reads_only_the_tables_that_changed(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also in a new meter, as each command has. A damaged cache is ignored."""
+    for name in ("orders", "taps"):
+        shop.ingest(name, shop.file(2))
+    shop.used()
+    shop.ingest("taps", shop.file(1))
+    read, footprint = list[str](), IcebergLake.footprint
+    monkeypatch.setattr(
+        IcebergLake, "footprint", lambda *call: read.append(call[1]) or footprint(*call)
+    )
+    assert (shop.used()[0], read) == (5, ["lake.taps"])
+    (shop.platform.home.run / "footprints/lake.orders.json").write_text("{")
+    assert (shop.used()[0], read) == (5, ["lake.taps", "lake.orders"])

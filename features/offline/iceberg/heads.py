@@ -46,13 +46,22 @@ class Heads:
 
     def load(self, name: str) -> Table:
         """A table's current state. Raises NoSuchTableError."""
-        identifier = tuple(name.split("."))
-        query = select(IcebergTables.metadata_location).where(*self._row(identifier))
+        location = self.location(name)
+        return self._table(tuple(name.split(".")), location, self._read(location))
+
+    def location(self, name: str) -> str:
+        """Where a table's metadata is now. Raises NoSuchTableError."""
+        query = select(IcebergTables.metadata_location).where(*self._row(tuple(name.split("."))))
         with self._catalog.engine.connect() as connection:
             location = connection.execute(query).scalar()
         if location is None:
             raise NoSuchTableError(f"Table does not exist: {name}")
-        return self._table(identifier, location, self._read(location))
+        return str(location)
+
+    def content(self, location: str) -> bytes:
+        """The bytes of a metadata file."""
+        with self._io.new_input(location).open() as file:
+            return bytes(file.read())
 
     def locations(self) -> dict[str, str]:
         """Where the metadata of each table is now; it changes with every commit."""
@@ -122,9 +131,9 @@ class Heads:
         before = _latest.get(_folder(location))
         if before and before[0] == location:
             return before[1]
-        with self._io.new_input(location).open() as file:
-            content = file.read()
-        stored = StoredMetadata.parse(content, before[1].lists if before else NO_LISTS)
+        stored = StoredMetadata.parse(
+            self.content(location), before[1].lists if before else NO_LISTS
+        )
         _remember(location, stored)
         return stored
 

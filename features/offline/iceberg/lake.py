@@ -27,9 +27,11 @@ from pyiceberg.table import FileScanTask, Table
 from sqlalchemy import delete, event, insert, select
 
 from tondo.features.clock import Clock, SystemClock
+from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.erasure import Erasure
 from tondo.features.offline.iceberg.files import LakeIO, database_error, remove, telling, written_by
+from tondo.features.offline.iceberg.footprints import read_footprint
 from tondo.features.offline.iceberg.heads import PREVIOUS, Change, Heads, latest_of
 from tondo.features.offline.iceberg.locks import DatabaseLocks, FileLocks, Locks
 from tondo.features.offline.iceberg.metadata import summary_of
@@ -196,6 +198,20 @@ class IcebergLake:
     def history(self, name: str) -> History:
         """The table's snapshots that are kept."""
         return replace(self._heads.stored(self._table(name)).history, table=name)
+
+    def versions(self) -> dict[str, str]:
+        """The location of each table's metadata."""
+        with telling("the lake's tables"):
+            return self._heads.locations()
+
+    def footprint(self, name: str, known: Footprint) -> Footprint:
+        """The table's size and loads; only the snapshots after ``known`` are parsed."""
+        try:
+            with telling(name):
+                location = self._heads.location(name)
+                return read_footprint(self._heads.content(location), location, known)
+        except NoSuchTableError:
+            raise unknown_table(name, self.tables()) from None
 
     def reading(self, name: str, snapshot: int) -> AbstractContextManager[None]:
         """Keeps a snapshot from expiring meanwhile."""

@@ -21,6 +21,7 @@ from tondo.features.offline.lake import (
     DIGEST,
     KIND,
     REMOVED,
+    REPEATED,
     History,
     Past,
     Snapshot,
@@ -133,15 +134,22 @@ def history_of(metadata: TableMetadata) -> History:
     for tag, ref in metadata.refs.items():
         if ref.snapshot_ref_type == SnapshotRefType.TAG:
             tags.setdefault(ref.snapshot_id, []).append(tag)
-    snapshots = [_snapshot(one, tags.get(one.snapshot_id, ())) for one in metadata.snapshots]
+    snapshots = [
+        snapshot_of(
+            one.snapshot_id, one.timestamp_ms, summary_of(one), tags.get(one.snapshot_id, ())
+        )
+        for one in metadata.snapshots
+    ]
     return History.of("", snapshots, past_of(metadata))
 
 
-def _snapshot(snapshot: IcebergSnapshot, tags: Iterable[str]) -> Snapshot:
-    summary = summary_of(snapshot)
+def snapshot_of(
+    id: int, timestamp_ms: int, summary: Mapping[str, str], tags: Iterable[str] = ()
+) -> Snapshot:
+    """Converts the fields of one of Iceberg's snapshots."""
     return Snapshot(
-        id=snapshot.snapshot_id,
-        at=int(summary.get(AT, snapshot.timestamp_ms * 1_000)),
+        id=id,
+        at=int(summary.get(AT, timestamp_ms * 1_000)),
         rows=int(summary.get("total-records", 0)),
         kind=summary.get(KIND, "append"),
         files=int(summary.get("total-data-files", 0)),
@@ -150,12 +158,18 @@ def _snapshot(snapshot: IcebergSnapshot, tags: Iterable[str]) -> Snapshot:
         digest=summary.get(DIGEST, ""),
         removed_rows=int(summary.get(REMOVED, 0)),
         removed_bytes=int(summary.get("removed-files-size", 0)),
+        repeated_rows=int(summary.get(REPEATED, 0)),
     )
 
 
 def past_of(metadata: TableMetadata) -> Past:
     """What the table records about removed snapshots."""
-    text = metadata.properties.get(PAST)
+    return past_in(metadata.properties)
+
+
+def past_in(properties: Mapping[str, str]) -> Past:
+    """The record of removed snapshots in a table's properties."""
+    text = properties.get(PAST)
     if text is None:
         return Past()
     data = orjson.loads(text)

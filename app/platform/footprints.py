@@ -1,0 +1,48 @@
+"""Caches the footprints of tables in memory and on disk, so that only changed tables are read."""
+
+from __future__ import annotations
+
+import uuid
+from contextlib import suppress
+from pathlib import Path
+
+import orjson
+
+from tondo.features.offline.footprint import Footprint
+from tondo.features.offline.lake import Snapshot
+from tondo.features.offline.upkeep import KeptLake
+
+
+class Footprints:
+    """The footprints of a lake's tables. The files in ``folder`` can be removed at any time."""
+
+    def __init__(self, lake: KeptLake, folder: Path) -> None:
+        self._lake, self._folder = lake, folder
+        self._known: dict[str, Footprint] = {}
+
+    def get(self, table: str, version: str) -> Footprint:
+        """The footprint of a table that is at a version in ``lake.versions()``, or a newer one."""
+        footprint = self._known.get(table) or self._load(table)
+        if footprint.version != version:
+            footprint = self._lake.footprint(table, footprint)
+            self._save(table, footprint)
+        self._known[table] = footprint
+        return footprint
+
+    def _load(self, table: str) -> Footprint:
+        with suppress(OSError, ValueError, TypeError, KeyError):
+            data = orjson.loads((self._folder / f"{table}.json").read_bytes())
+            lists = {name: tuple(data[name]) for name in ("load_times", "load_totals", "cursor")}
+            last = data["last"] and Snapshot(**{**data["last"], "tags": ()})
+            return Footprint(**{**data, **lists, "last": last})
+        return Footprint()
+
+    def _save(self, table: str, footprint: Footprint) -> None:
+        part = self._folder / f".{uuid.uuid4()}.part"
+        with suppress(OSError):
+            self._folder.mkdir(parents=True, exist_ok=True)
+            try:
+                part.write_bytes(orjson.dumps(footprint))
+                part.replace(self._folder / f"{table}.json")
+            finally:
+                part.unlink(missing_ok=True)

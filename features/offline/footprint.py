@@ -1,0 +1,91 @@
+"""What quotas need to know about a table, in a form that new snapshots only add to."""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from itertools import accumulate, pairwise
+
+from tondo.features.offline.lake import MARK, History, Snapshot
+
+_LANDING = re.compile(r".+/\d+/\d+")
+"""The digest of events that were copied from a log: stream, partition and first offset."""
+
+
+@dataclass(frozen=True, slots=True)
+class Footprint:
+    """A table's size and loads, as of the snapshot ``last``.
+
+    ``load_totals`` has the rows loaded up to and including each of ``load_times`` (UTC µs).
+    ``replaced_bytes`` are files that loads replaced, while the snapshot before them is kept.
+    ``version`` and ``cursor`` tell the lake where to continue reading.
+    """
+
+    last: Snapshot | None = None
+    marks: Mapping[str, str] = field(default_factory=dict)
+    load_times: tuple[int, ...] = ()
+    load_totals: tuple[int, ...] = ()
+    replaced_bytes: int = 0
+    version: str = ""
+    cursor: tuple[int, ...] = ()
+
+    @property
+    def bytes(self) -> int:
+        """The size of the data files of the latest snapshot."""
+        return 0 if self.last is None else self.last.bytes
+
+    def rows_since(self, start: int) -> int:
+        """The rows that were loaded from a time (UTC µs) on."""
+        index = bisect_left(self.load_times, start)
+        return self._total(len(self.load_times)) - self._total(index)
+
+    def extended(self, history: History, summary: Mapping[str, str]) -> Footprint:
+        """The footprint after a history that starts with ``last``, or is the table's whole one.
+
+        ``summary`` is that of the latest snapshot.
+        """
+        if not history.snapshots:
+            return self
+        new = [(after.at, rows) for _, after, rows in loads(history, self.last is None)]
+        totals = accumulate((rows for _, rows in new), initial=self._total(len(self.load_times)))
+        return replace(
+            self,
+            last=history.snapshots[-1],
+            marks={key: value for key, value in summary.items() if key.startswith(MARK)},
+            load_times=(*self.load_times, *(at for at, _ in new)),
+            load_totals=(*self.load_totals, *list(totals)[1:]),
+            replaced_bytes=self.replaced_bytes + _replaced_bytes(history),
+        )
+
+    def _total(self, count: int) -> int:
+        return self.load_totals[count - 1] if count else 0
+
+
+def loads(history: History, is_whole: bool = True) -> Iterator[tuple[int | None, Snapshot, int]]:
+    """Each snapshot that added rows other than a log's: the id before it, itself, and the rows.
+
+    A snapshot whose predecessor has expired is left out, because the difference is not known.
+    """
+    snapshots = history.snapshots
+    steps: list[tuple[Snapshot | None, Snapshot]] = [
+        (before, after) for before, after in pairwise(snapshots) if before.until == after.at
+    ]
+    if is_whole and snapshots and snapshots[0].at == history.begun:
+        steps.insert(0, (None, snapshots[0]))
+    for before, after in steps:
+        rows = after.rows + after.removed_rows - after.repeated_rows
+        rows -= 0 if before is None else before.rows
+        if rows > 0 and not _LANDING.fullmatch(after.digest):
+            yield None if before is None else before.id, after, rows
+
+
+def _replaced_bytes(history: History) -> int:
+    return sum(
+        after.removed_bytes
+        for before, after in pairwise(history.snapshots)
+        if after.removed_rows
+        and after.rows + after.removed_rows > before.rows  # keep= only removes
+        and before.until == after.at
+    )

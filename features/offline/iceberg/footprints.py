@@ -1,0 +1,40 @@
+"""Reads a table's footprint from its metadata file, and parses only the snapshots that are new.
+
+A file lists all snapshots, and usually begins the list as the file before it did. The cursor is
+the length and checksum of the part that was read. PyIceberg's models are bypassed, because building
+them takes most of the time.
+"""
+
+from __future__ import annotations
+
+import zlib
+from dataclasses import replace
+
+import orjson
+
+from tondo.features.offline.footprint import Footprint
+from tondo.features.offline.iceberg.metadata import past_in, snapshot_of
+from tondo.features.offline.lake import History
+
+_OPENING = b'"snapshots":['
+
+
+def read_footprint(content: bytes, version: str, known: Footprint) -> Footprint:
+    """The footprint in a metadata file; ``known`` is that in an earlier one, or empty."""
+    start = content.find(_OPENING) + len(_OPENING)
+    length, checksum = known.cursor or (0, 0)
+    if length and zlib.crc32(memoryview(content)[start : start + length]) == checksum:
+        content = content[:start] + content[start + length :].removeprefix(b",")
+    else:  # snapshots have expired, or an erasure has rewritten them
+        known, length, checksum = Footprint(), 0, 0
+    data = orjson.loads(content)
+    listed = data.get("snapshots") or []
+    if not listed:
+        return replace(known, version=version)
+    new = [snapshot_of(s["snapshot-id"], s["timestamp-ms"], s.get("summary", {})) for s in listed]
+    snapshots = new if known.last is None else [known.last, *new]
+    history = History.of("", snapshots, past_in(data.get("properties", {})))
+    text = b"," * bool(length) + orjson.dumps(listed)[1:-1]
+    cursor = (length + len(text), zlib.crc32(text, checksum))
+    footprint = known.extended(history, listed[-1].get("summary", {}))
+    return replace(footprint, version=version, cursor=cursor)
