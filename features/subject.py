@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import reduce
 from typing import Any
 
@@ -23,13 +23,15 @@ class Subject:
     ``values`` are the parts of the key in their declared types (times in UTC µs). ``columns`` are
     the names under which a table holds them, one tuple for each role that the entity has there.
     A list or map holds the key if one of its elements is the key. In the columns ``text_only``,
-    numbers are never the key.
+    numbers are never the key. ``known_rows`` are rows of the entity without its key; a row that
+    equals one of them in all its columns is the entity's too.
     """
 
     entity: Entity
     values: tuple[Any, ...]
     columns: tuple[tuple[str, ...], ...]
     text_only: frozenset[str] = frozenset()
+    known_rows: tuple[pa.Table, ...] = field(default=(), compare=False)
 
     @classmethod
     def of(cls, entity: Entity, values: Sequence[Any]) -> Subject:
@@ -46,6 +48,10 @@ class Subject:
             return self
         texts = frozenset(name for name, is_number in features.items() if not is_number)
         return replace(self.within([*self.columns, *zip(features)]), text_only=texts)
+
+    def also_as(self, rows: Iterable[pa.Table]) -> Subject:
+        """The subject in rows with these values too."""
+        return replace(self, known_rows=tuple(table for table in rows if table.num_rows))
 
     @property
     def is_exact_as_float(self) -> bool:
@@ -73,9 +79,15 @@ class Subject:
         ways = {names: self.values_as([schema.field(n).type for n in names]) for names in present}
         return {names: values for names, values in ways.items() if values is not None}
 
+    def columns_in(self, schema: pa.Schema) -> list[str]:
+        """The columns of a table that ``rows_of`` reads."""
+        known = (rows.column_names for rows in self._known_in(schema))
+        return list(dict.fromkeys(name for names in (*self.ways(schema), *known) for name in names))
+
     def rows_of(self, rows: pa.Table) -> Any:
         """Which rows of a table belong to this entity, as an array of booleans without nulls."""
         masks = [self._equal(rows, *way) for way in self.ways(rows.schema).items()]
+        masks += [is_among(rows, known) for known in self._known_in(rows.schema)]
         return reduce(pc.or_, masks) if masks else pa.repeat(False, rows.num_rows)
 
     def is_in(self, row: Mapping[str, Any]) -> bool:
@@ -84,6 +96,9 @@ class Subject:
             all(_same(row.get(name), value) for name, value in zip(names, self.values, strict=True))
             for names in self.columns
         )
+
+    def _known_in(self, schema: pa.Schema) -> list[pa.Table]:
+        return [rows for rows in self.known_rows if set(rows.column_names) <= set(schema.names)]
 
     def _equal(self, rows: pa.Table, names: Sequence[str], values: Sequence[Any]) -> Any:
         parts = []
@@ -95,6 +110,17 @@ class Subject:
             else:
                 parts.append(pc.equal(column, pa.scalar(value, column.type)))
         return pc.fill_null(reduce(pc.and_, parts), False)
+
+
+def is_among(rows: pa.Table, known: pa.Table) -> Any:
+    """Which rows equal one of the known rows in all its columns; null equals null."""
+    rows = rows.select(known.column_names)
+    in_columns = (pc.is_in(rows[name], known[name].combine_chunks()) for name in known.column_names)
+    is_near = reduce(pc.and_, in_columns)
+    texts = set(map(repr, known.to_pylist()))  # as text, NaN equals NaN
+    matches = is_near.to_numpy().copy()
+    matches[matches.nonzero()] = [repr(row) in texts for row in rows.filter(is_near).to_pylist()]
+    return pa.array(matches, pa.bool_())
 
 
 def is_compound(kind: pa.DataType) -> bool:

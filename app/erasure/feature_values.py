@@ -37,6 +37,16 @@ def in_model(lineage: Lineage, family: str) -> KeyValues:
     return _outputs(lineage, roles, [each.item for each in chain(*inventory.requests.values())])
 
 
+def in_inputs(lineage: Lineage, family: str, keys: Iterable[tuple[str, ...]]) -> KeyValues:
+    """``in_model``, and the features that pass on a request field among the ``keys``."""
+    fields, values = {columns[0] for columns in keys if len(columns) == 1}, KeyValues()
+    for view in (each.item for each in chain(*lineage.inventory.requests.values())):
+        for name, expr in view.features.items():
+            if not fields.isdisjoint(expr.names()):
+                values[f"{view.name}__{name}"] = isinstance(expr, Col)
+    return in_model(lineage, family) | values
+
+
 def in_cells(lineage: Lineage, view: FeatureView) -> set[str]:
     """The source columns from which keys get into the online cells of other entities."""
     stored = chain(*(_stored_columns(each) for each in view.aggregations.values()))

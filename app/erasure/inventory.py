@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from tondo.app.control.resources import DEFINITIONS, Resource, Stored
+from tondo.app.errors import TondoError
 from tondo.app.models.request import family_of
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.data_usage import TABLE_PROJECT
+from tondo.app.store.origins import Origin, marked_origins
 from tondo.features.definitions import (
     Definition,
     Entity,
@@ -20,10 +24,13 @@ from tondo.features.definitions import (
     Source,
     ViewRole,
 )
+from tondo.features.dtypes import DType, from_arrow
 from tondo.features.fingerprint import is_meaning
 from tondo.features.language.derivation import read_features
 from tondo.features.library import Library
 from tondo.features.plan import ServicePlan
+from tondo.features.subject import is_compound
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 T = TypeVar("T")
 Columns = tuple[str, ...]
@@ -57,6 +64,15 @@ class Use:
     is_current: bool
 
 
+@dataclass(frozen=True, slots=True)
+class BatchTable:
+    """A table with batch predictions: its project, its columns, and where its rows came from."""
+
+    project: str
+    types: Mapping[str, DType]
+    origins: Sequence[Origin]
+
+
 class Inventory:
     """All versions of all definitions, by stored name, the current ones last."""
 
@@ -69,6 +85,7 @@ class Inventory:
         self.models = defaultdict[str, list[Owned[Resource]]](list)
         """Model families and chains, by the name under which their predictions are logged."""
         self.requests = defaultdict[str, list[Owned[RequestView]]](list)
+        self.batches: dict[str, BatchTable] = {}
         self._families = defaultdict[str, set[str]](set)
         self._runs: dict[str, Resource] = {}
         resources = [(resource, False) for resource in former]
@@ -93,6 +110,10 @@ class Inventory:
             if not (is_applied and versions[-1].item == definition):
                 owner = versions[-1].project if is_applied else project
                 versions.append(Owned(definition, owner, is_current=True))
+
+    def present_name(self, project: str) -> str:
+        """The name that a project has now; it may have been renamed."""
+        return self._renamed.get(project, project)
 
     def is_deleted(self, entity: EntityId) -> bool:
         """Whether an entity no longer exists."""
@@ -158,8 +179,7 @@ class Inventory:
         return [each for each in versions if is_meaning(each.item, fingerprint)] or versions
 
     def _project(self, resource: Resource) -> str:
-        name = resource.name if resource.kind == "Project" else resource.project
-        return self._renamed.get(name, name)
+        return self.present_name(resource.name if resource.kind == "Project" else resource.project)
 
     def _add(self, resource: Resource, project: str, is_current: bool) -> None:
         spec, owned = resource.spec, Owned(resource, project, is_current)
@@ -234,10 +254,30 @@ class Inventory:
 
 
 def read_inventory(platform: Platform) -> Inventory:
-    """The inventory of an installation's catalog."""
+    """The inventory of an installation's catalog and lake."""
     with platform.catalog() as catalog:
         former = [resource for kind in _KINDS for resource in catalog.replaced(kind)]
-        return Inventory(catalog.list(*_KINDS, "Run"), former)
+        inventory = Inventory(catalog.list(*_KINDS, "Run"), former)
+    inventory.batches.update(_batch_tables(platform))
+    return inventory
+
+
+def _batch_tables(platform: Platform) -> Iterator[tuple[str, BatchTable]]:
+    if not platform.has_lake:
+        return
+    lake = platform.lake()
+    for name in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
+        table = lake.describe(name)
+        if origins := marked_origins(table.summary):
+            types = {field.name: _dtype_of(field.type) for field in table.schema}
+            yield name, BatchTable(table.summary.get(TABLE_PROJECT, ""), types, origins)
+
+
+def _dtype_of(kind: Any) -> DType:
+    """The type of a column; predictions can have types that sources cannot."""
+    with suppress(TondoError):
+        return from_arrow(kind)
+    return "list<>" if is_compound(kind) else ""
 
 
 def _renamed_projects(resources: Sequence[tuple[Resource, bool]]) -> dict[str, str]:

@@ -14,6 +14,7 @@ from tondo.app.erasure import places
 from tondo.app.erasure.audit import failures_recorded
 from tondo.app.erasure.former_homes import former_homes
 from tondo.app.erasure.notices import notify_projects
+from tondo.app.erasure.packages import packages_with_key
 from tondo.app.erasure.places import Place
 from tondo.app.erasure.proof import key_hash, proof_of, write_proof
 from tondo.app.erasure.scope import Scope, scope_of
@@ -35,8 +36,8 @@ Data = dict[str, Any]
 _OUTSIDE = (
     "copies elsewhere, such as backups, exports and ingested files: unknown to Tondo",
     "disk blocks of removed files: not overwritten until the file system reuses them",
-    "models: their weights still reflect the erased rows; packages hold sample rows of features, "
-    "without keys",
+    "models: their weights still reflect the erased rows; packages and runs hold rows of "
+    "features, without keys",
     "features of other entities that include the erased events: unchanged until their views are "
     "materialized again",
 )
@@ -142,6 +143,7 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         *map(_undecided_text, sorted(undecided)),
         *survey.unread,
         *places.joined_values(before),
+        *packages_with_key(scope),
         *copies,
         *left,
     ]
@@ -154,7 +156,7 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         "searched": searched,
         "left": left,
         "undecided": sorted(undecided),
-        "related": sorted(entity.name for entity in scope.lineage.linked),
+        "related": scope.related(),
         "outside": list(_OUTSIDE),
         "remains": [*places.remains(scope), *erased_copies],
         "materializeAgain": places.views_to_materialize(first),

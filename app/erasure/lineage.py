@@ -3,6 +3,7 @@
 A column holds the entity's keys if a view, a join or a service looks the entity up by it. If
 another entity is looked up by it instead, it is that entity's. A column that nothing reads is the
 entity's if its project calls the entity's key by that name and has no other entity with such a key.
+A column that was copied from a table is the entity's if it is there, whoever reads the copy.
 Everything else is undecided, and only the operator can decide it.
 """
 
@@ -11,12 +12,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import chain
+from itertools import chain, product
 
-from tondo.app.erasure.inventory import Columns, EntityId, Inventory, Owned, Use
+from tondo.app.erasure.inventory import BatchTable, Columns, EntityId, Inventory, Owned, Use
+from tondo.app.store.origins import Origin
 from tondo.features.definitions import Entity, FeatureView, Source
 from tondo.features.dtypes import DType
 from tondo.features.sources import DEAD_LETTERS
+
+Answers = dict[Columns, bool | None]
+"""Whether columns hold the entity's keys; None if that is not known."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +63,8 @@ class Lineage:
             self._table_uses[source.item.table] += inventory.join_uses(source)
         for view in chain(*inventory.views.values()):
             self._table_uses[view.item.source.table].append(inventory.view_use(view))
+        self.tables = sorted({*self.sources, *inventory.batches})
+        """The tables of sources and of batch predictions."""
         services = map(inventory.service_uses, inventory.services)
         readers = [*self._table_uses.values(), *services]
         self._uses = [*chain(*readers, *map(inventory.model_uses, inventory.models))]
@@ -79,14 +86,32 @@ class Lineage:
         """Whether the sources of a table declare one of these keys, or may have it."""
         schemas = [each.item.schema for each in self.sources.get(table, ())]
         declared = [set(schema) for schema in schemas if schema is not None]
+        if batch := self.inventory.batches.get(table):
+            declared.append(set(batch.types))
         return any(
             not declared or any(names.issuperset(columns) for names in declared)
             for columns in candidates
         )
 
+    def has_entity(self, table: str) -> bool:
+        """Whether a table can have rows of the entity."""
+        return bool(table) and self.has_column(table, self.table(table).erased)
+
+    def copied(self, origins: Iterable[Origin]) -> Answers:
+        """Whose keys the columns hold that were copied from these tables."""
+        answers: Answers = {}
+        verdicts = [(origin, self.table(origin.table)) for origin in origins if origin.table]
+        # Where origins disagree, the later answer wins.
+        for answer, kind in ((False, "foreign"), (None, "undecided"), (True, "erased")):
+            for origin, verdict in verdicts:
+                for columns in getattr(verdict, kind):
+                    if self.has_column(origin.table, [columns]):
+                        answers |= dict.fromkeys(_copies_of(columns, origin), answer)
+        return answers
+
     def reads_entity(self, source: Source) -> bool:
         """Whether a source, or one that it is joined with, can have rows of the entity."""
-        return self.has_column(source.table, self.table(source.table).erased) or any(
+        return self.has_entity(source.table) or any(
             self.reads_entity(one.view.source) for one in source.joined_views
         )
 
@@ -95,9 +120,9 @@ class Lineage:
         return self._known(view).erased
 
     def projects(self) -> set[str]:
-        """The projects that store the entity's keys or read its rows, or once did."""
+        """The projects whose definitions store the entity's keys or read its rows, or once did."""
         readers = {use.project for use in self._uses if self.reads_entity(use.view.source)}
-        tables = (v for name, v in self._tables.items() if self.has_column(name, v.erased))
+        tables = (self.table(name) for name in self.sources if self.has_entity(name))
         return {*self._names, *readers}.union(*(verdict.projects for verdict in tables))
 
     def decide(
@@ -106,28 +131,60 @@ class Lineage:
         uses: Sequence[Use],
         projects: frozenset[str],
         types: Mapping[str, DType] | None = None,
+        copied: Answers | None = None,
     ) -> Verdict:
-        """The verdict for a place of some projects, in whose columns ``uses`` look up entities."""
-        if not projects and self.inventory.only_project is not None:
-            projects = frozenset({self.project})
+        """The verdict for a place of some projects, in whose columns ``uses`` look up entities.
+
+        ``copied`` are the answers for the columns that it has from tables.
+        """
+        answers = self._answers(uses, projects, types or {}, copied or {})
+        return self._verdict(place, projects, answers)
+
+    def decide_compiled(
+        self,
+        place: str,
+        uses: Sequence[Use],
+        projects: frozenset[str],
+        copied: Answers | None = None,
+    ) -> Verdict:
+        """The same for rows that one compiled plan made; it does not matter how old that is."""
+        current = [replace(use, is_current=True) for use in uses]
+        return self.decide(place, current, projects, copied=copied)
+
+    def _answers(
+        self,
+        uses: Sequence[Use],
+        projects: frozenset[str],
+        types: Mapping[str, DType],
+        copied: Answers,
+    ) -> Answers:
+        projects = self._or_only_project(projects)
         names = (self._names.get(project, {}) for project in projects or self._names)
-        candidates = dict.fromkeys(chain(*map(self._columns_of, uses), *names))
-        answers = {each: self._is_ours(each, uses, projects, types or {}) for each in candidates}
-        for columns in (each for each in candidates if answers[each]):
-            if any(self._may_be_shared((types or {}).get(name, "")) for name in columns):
+        looked_up = list(chain(*map(self._columns_of, uses)))
+        candidates = dict.fromkeys(chain(looked_up, *names))
+        answers = {each: self._is_ours(each, uses, projects, types) for each in candidates}
+        for columns, answer in copied.items():
+            is_settled = columns in looked_up if answer is False else answers.get(columns)
+            if answer or not is_settled:
+                answers[columns] = answer
+        for columns in (each for each in answers if answers[each]):
+            if any(self._may_be_shared(types.get(name, "")) for name in columns):
                 answers[columns] = None
+        return answers
+
+    def _or_only_project(self, projects: frozenset[str]) -> frozenset[str]:
+        is_only = not projects and self.inventory.only_project is not None
+        return frozenset({self.project}) if is_only else projects
+
+    def _verdict(self, place: str, projects: frozenset[str], answers: Answers) -> Verdict:
         choice = self._choices.get(place)
         answers = {each: choice if answer is None else answer for each, answer in answers.items()}
         return Verdict(
-            projects,
+            self._or_only_project(projects),
             erased=tuple(sorted(each for each, answer in answers.items() if answer)),
             undecided=tuple(sorted(each for each, answer in answers.items() if answer is None)),
             foreign=tuple(sorted(each for each, answer in answers.items() if answer is False)),
         )
-
-    def decide_compiled(self, place: str, uses: Sequence[Use], projects: frozenset[str]) -> Verdict:
-        """The same for rows that one compiled plan made; it does not matter how old that is."""
-        return self.decide(place, [replace(use, is_current=True) for use in uses], projects)
 
     def _may_be_shared(self, dtype: DType) -> bool:
         """Whether a row with the key in a column of this type may be about others too."""
@@ -168,7 +225,7 @@ class Lineage:
 
     def _follow(self) -> None:
         """Decides all tables; each round follows the entity one view further."""
-        for _ in range(len(self.sources) + 2):
+        for _ in range(len(self.tables) + 2):
             names: dict[str, dict[Columns, bool]] = {self.project: {self._entity.keys: True}}
             for use in self._uses:
                 for columns in self._columns_of(use):
@@ -176,15 +233,38 @@ class Lineage:
                     is_certain = use.is_current or use.project == self.project
                     known[columns] = known.get(columns, False) or is_certain
             before, self._names = (self._names, self._tables), names
-            self._tables = {table: self._decide_table(table) for table in self.sources}
+            self._tables = {table: self._decide_table(table) for table in self.tables}
             if before == (self._names, self._tables):
                 return
 
     def _decide_table(self, table: str) -> Verdict:
-        sources = self.sources[table]
+        sources = self.sources.get(table, [])
         types = {name: kind for each in sources for name, kind in (each.item.schema or {}).items()}
         projects = frozenset(each.project for each in sources)
-        return self.decide(table, self._table_uses[table], projects, types)
+        batch = self.inventory.batches.get(table)
+        if batch is None:
+            return self.decide(table, self._table_uses[table], projects, types)
+        answers = self._batch_answers(batch)
+        if sources:  # the table may have other rows too
+            possible = [each for each, answer in answers.items() if answer is not False]
+            own = self._answers(self._table_uses[table], projects, types, {})
+            answers = own | {each: None for each in possible if not own.get(each)}
+        return self._verdict(table, projects | self._projects_of(batch), answers)
+
+    def _batch_answers(self, batch: BatchTable) -> Answers:
+        """The answers that all origins of a table agree on; other columns are undecided."""
+        by_origin = []
+        for origin in batch.origins:
+            uses = self.inventory.model_uses(origin.family)
+            projects = self._projects_of(batch) if origin.family else frozenset[str]()
+            copied = self.copied([replace(origin, columns={name: name for name in batch.types})])
+            by_origin.append(self._answers(uses, projects, batch.types, copied))
+        present = (each for each in chain(*by_origin) if batch.types.keys() >= set(each))
+        opinions = {each: {answers.get(each, False) for answers in by_origin} for each in present}
+        return {each: some.pop() if len(some) == 1 else None for each, some in opinions.items()}
+
+    def _projects_of(self, batch: BatchTable) -> frozenset[str]:
+        return frozenset({self.inventory.present_name(batch.project)} - {""})
 
     def _declared(self, use: Use) -> Columns | None:
         """The columns with the key, if a use is of the entity itself, in any of its versions."""
@@ -273,6 +353,12 @@ def _renamed(keys: Columns, use: Use) -> Columns:
     """The columns from which a use takes these keys of its view's entity."""
     columns = dict(zip(use.view.entity.keys, use.columns, strict=True))
     return tuple(columns[key] for key in keys)
+
+
+def _copies_of(columns: Columns, origin: Origin) -> Iterator[Columns]:
+    """The columns of a copy that have these columns of its origin."""
+    copied = origin.columns.items()
+    return product(*([name for name, source in copied if source == each] for each in columns))
 
 
 def _is_current(uses: Iterable[Use]) -> bool:

@@ -20,6 +20,8 @@ import pyarrow.compute as pc
 
 from tondo.app.backup.standby import Standby, is_kept
 from tondo.app.erasure import feature_values
+from tondo.app.erasure.copies import SERVED
+from tondo.app.erasure.keyless_rows import keyless_rows
 from tondo.app.erasure.lineage import Verdict
 from tondo.app.erasure.scope import Scope, online_views
 from tondo.app.erasure.survey import SubjectEvents, Survey
@@ -29,6 +31,7 @@ from tondo.app.streaming.processors import checkpoint_folder
 from tondo.features.offline.ingest import REPLACED
 from tondo.features.offline.lake import OFFSET, PARTITION, Erased, Lake, Matcher
 from tondo.features.offline.training_set import (
+    SPINE,
     erase_from_parquet,
     erase_from_training_set,
     has_rows_of,
@@ -197,6 +200,8 @@ def remains(scope: Scope) -> list[str]:
     if folder := settings.stream.checkpoint_dir or (settings.storage.url and platform.home.run):
         fate = "unused, and removed when a worker starts there"
         left.append(f"checkpoints in {folder} on other nodes: {fate}")
+    if any(platform.home.work.glob("*/*/*")):
+        left.append(f"uploads and results in {platform.home.work}: removed when a day old")
     for source, verdict in scope.streams():
         if verdict.erased:
             with suppress(Conflict):  # the survey reports a log that cannot be opened
@@ -234,8 +239,11 @@ def training_sets(survey: Survey) -> Iterator[Place]:
         _note_undecided(survey, path, verdict)
         others = (part.view for part in plan.views if not scope.lineage.keys_in(part.view))
         is_stale = any(_has_changed(view.source, survey) for view in others)
+        origins = scope.copies.of_set(path).origins
+        is_stale |= any(origin.table in survey.changed and not verdict.erased for origin in origins)
         values = feature_values.in_plan(scope.lineage, plan)
         subject = scope.subject.within(verdict.erased).also_in(values)
+        subject = subject.also_as(keyless_rows(survey, origins, path / SPINE))
         if subject.columns or is_stale:
             done = erase_from_training_set(path, subject, is_stale)
             yield _place("training set", path.name, "rewritten, marked as erased", done, verdict)
@@ -248,8 +256,12 @@ def runs(survey: Survey) -> Iterator[Place]:
         _note_undecided(survey, folder, verdict)
         values = survey.scope.model_key_values(survey.scope.inventory.run_of(folder.name)[0])
         subject = survey.scope.subject.within(verdict.erased).also_in(values)
-        for path in sorted(folder.rglob("*.parquet")) if subject.columns else ():
-            done[verdict.projects].append(erase_from_parquet(path, subject))
+        origins = survey.scope.copies.of_run(folder).origins
+        for path in sorted(folder.rglob("*.parquet")) if subject.columns or origins else ():
+            in_file = subject.also_as(
+                keyless_rows(survey, origins, path) if path.name == SERVED else ()
+            )
+            done[verdict.projects].append(erase_from_parquet(path, in_file))
     for projects, files in done.items():
         total = Erased(*(sum(getattr(one, n) for one in files) for n in Erased.__slots__))
         how = "rewritten where rows have the key's columns"
@@ -258,8 +270,7 @@ def runs(survey: Survey) -> Iterator[Place]:
 
 def steps(survey: Survey) -> Iterator[Place]:
     """Cached outputs of training steps: removes all that are not known to be unrelated."""
-    scope = survey.scope
-    folders = [folder for folder, verdict in scope.step_outputs() if not scope.is_spared(verdict)]
+    folders = [folder for folder, is_unrelated in survey.scope.step_outputs() if not is_unrelated]
     for folder in folders:
         shutil.rmtree(folder)
     if folders:
@@ -278,9 +289,9 @@ def statistics(survey: Survey) -> Iterator[Place]:
 
 
 def _is_searched(scope: Scope, log: str) -> bool:
-    """Whether a prediction log may be that of an affected project."""
+    """Whether a prediction log may be that of a project that uses the entity."""
     projects = scope.log(log).projects
-    return not projects or not projects.isdisjoint(scope.projects)
+    return not projects or not projects.isdisjoint(scope.users)
 
 
 def _cells(survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]) -> Iterator[Place]:

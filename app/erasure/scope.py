@@ -13,9 +13,10 @@ from typing import Any
 
 from tondo.app.erasure import feature_values
 from tondo.app.erasure.audit import record_attempt
+from tondo.app.erasure.copies import Copies, Copy
 from tondo.app.erasure.feature_values import KeyValues
 from tondo.app.erasure.inventory import Inventory, read_inventory
-from tondo.app.erasure.lineage import Lineage, Verdict
+from tondo.app.erasure.lineage import Answers, Lineage, Verdict
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.platform.change_record import mark_recorded
 from tondo.app.platform.changes import REFUSED
@@ -56,11 +57,44 @@ class Scope:
     @cached_property
     def projects(self) -> list[str]:
         """The affected projects, sorted; "" stands for resources without a project."""
-        folders = chain(
-            (verdict for _, _, verdict in self.training_sets()), dict(self.runs()).values()
-        )
-        owners = (verdict.projects for verdict in folders if verdict.erased)
-        return sorted(self.lineage.projects().union(*owners))
+        batches = map(self.lineage.table, filter(self.lineage.has_entity, self.inventory.batches))
+        verdicts = (*batches, *(verdict for _, _, verdict in self._affected_folders))
+        return sorted(self.users.union(*(verdict.projects for verdict in verdicts)))
+
+    @cached_property
+    def users(self) -> set[str]:
+        """The projects that use the entity. Other affected ones only have copies of its rows."""
+        return self.lineage.projects()
+
+    @cached_property
+    def copies(self) -> Copies:
+        """What training sets and runs have copied from tables."""
+        return Copies(self.platform, self.lineage)
+
+    @cached_property
+    def _affected_folders(self) -> list[tuple[Path, Copy, Verdict]]:
+        """The training sets and runs that can have the entity's keys or rows."""
+        sets = [(path, self.copies.of_set(path), each) for path, _, each in self.training_sets()]
+        runs = [(path, self.copies.of_run(path), each) for path, each in self.runs()]
+        return [(path, copy, v) for path, copy, v in (*sets, *runs) if v.erased or copy.origins]
+
+    @cached_property
+    def _copied_by_family(self) -> dict[str, Answers]:
+        """The models that learned from the entity's rows, with the columns that had its keys."""
+        copied = defaultdict[str, Answers](dict)
+        for _, copy, verdict in self._affected_folders:
+            erased = [columns for columns in verdict.erased if columns in copy.answers]
+            for family in copy.families if erased or copy.origins else ():
+                copied[family] |= dict.fromkeys(erased, True)
+        return dict(copied)
+
+    def related(self) -> list[str]:
+        """The other entities that are looked up by a column with this one's keys."""
+        names = {entity.name for entity in self.lineage.linked}
+        for family, copied in self._copied_by_family.items():
+            uses = (use for use in self.inventory.model_uses(family) if use.columns in copied)
+            names.update(use.entity.name for use in uses if not self.lineage.keys_in(use.view))
+        return sorted(names - {self.subject.entity.name})
 
     @property
     def crosses_projects(self) -> bool:
@@ -84,14 +118,17 @@ class Scope:
 
     def data(self) -> dict[str, Any]:
         """What the definitions say about the scope, without reading any rows."""
-        lineage = self.lineage
-        tables = {name: lineage.table(name) for name in sorted(lineage.sources)}
+        lineage, sets = self.lineage, self.platform.home.training_sets
+        tables = {name: lineage.table(name) for name in lineage.tables}
         return {
             "entity": self.subject.entity.name,
             "projects": [project for project in self.projects if project],
             "acrossProjects": self.crosses_projects,
             "tables": [name for name, v in tables.items() if lineage.has_column(name, v.erased)],
             "undecided": [n for n, v in tables.items() if lineage.has_column(n, v.undecided)],
+            "trainingSets": [
+                path.name for path, _, _ in self._affected_folders if path.parent == sets
+            ],
             "materializeAgain": self.views_with_key_values(),
         }
 
@@ -111,7 +148,7 @@ class Scope:
 
     def is_spared(self, verdict: Verdict) -> bool:
         """Whether a place is known to be another project's or another entity's."""
-        is_elsewhere = bool(verdict.projects) and verdict.projects.isdisjoint(self.projects)
+        is_elsewhere = bool(verdict.projects) and verdict.projects.isdisjoint(self.users)
         return not verdict.erased and (is_elsewhere or bool(verdict.foreign))
 
     def streams(self) -> Iterator[tuple[Source, Verdict]]:
@@ -160,25 +197,33 @@ class Scope:
                 plan: ServicePlan = from_data(load_training_set(folder).plan)
             except DamagedData as error:
                 raise DamagedData(error.what, f"Remove {folder}, then erase again.") from error
-            uses, projects = self.inventory.plan_uses(plan), self.inventory.plan_projects(plan)
-            yield folder, plan, self.lineage.decide_compiled(folder.name, uses, projects)
+            uses, copy = self.inventory.plan_uses(plan), self.copies.of_set(folder)
+            projects = copy.projects or self.inventory.plan_projects(plan)
+            verdict = self.lineage.decide_compiled(folder.name, uses, projects, copy.answers)
+            yield folder, plan, verdict
 
     def runs(self) -> Iterator[tuple[Path, Verdict]]:
         """The folder and verdict of each training run."""
         for folder in sorted(self.platform.home.training.glob("*/")):
             family, projects = self.inventory.run_of(folder.name)
-            uses = self.inventory.model_uses(family)
-            yield folder, self.lineage.decide(folder.name, uses, projects)
+            uses, copied = self.inventory.model_uses(family), self.copies.of_run(folder).answers
+            yield folder, self.lineage.decide(folder.name, uses, projects, copied=copied)
 
     def model(self, family: str) -> Verdict:
         """The verdict for what all versions of a model family were made from."""
         uses, projects = self.inventory.model_uses(family), self.inventory.model_projects(family)
-        return self.lineage.decide(family, uses, projects)
+        return self.lineage.decide(
+            family, uses, projects, copied=self._copied_by_family.get(family)
+        )
 
-    def step_outputs(self) -> Iterator[tuple[Path, Verdict]]:
-        """The folder and verdict of each cached output of a training step."""
+    def step_outputs(self) -> Iterator[tuple[Path, bool]]:
+        """The folder of each cached output of a training step, and whether it is unrelated."""
         for folder in sorted(self.platform.home.steps.glob("*")):
-            yield folder, self.model(family_of_output(folder))
+            family = family_of_output(folder)
+            yield (
+                folder,
+                family not in self._copied_by_family and self.is_spared(self.model(family)),
+            )
 
     def view(self, view_id: str) -> Verdict:
         """The verdict for a view in an online store, by ``name@fingerprint``."""
@@ -260,7 +305,7 @@ def scope_of(
 def _undecided_places(scope: Scope) -> list[str]:
     """The names of all places for which the operator may have to decide."""
     platform = scope.platform
-    tables = {*scope.lineage.sources, *platform.tables()}
+    tables = {*scope.lineage.tables, *platform.tables()}
     # Predictions are decided row by row, so any log may have undecided ones.
     names = [n for n in tables if n.startswith(LOG_PREFIX) or scope.lineage.table(n).undecided]
     names += [folder.name for folder, _, verdict in scope.training_sets() if verdict.undecided]

@@ -49,8 +49,8 @@ def _views(scope: Scope) -> Iterator[Path]:
 
 def _training(scope: Scope) -> Iterator[Path]:
     yield from (folder for folder, _, verdict in scope.training_sets() if scope.is_spared(verdict))
-    folders = (*scope.runs(), *scope.step_outputs())
-    yield from (folder for folder, verdict in folders if scope.is_spared(verdict))
+    yield from (folder for folder, verdict in scope.runs() if scope.is_spared(verdict))
+    yield from (folder for folder, is_unrelated in scope.step_outputs() if is_unrelated)
 
 
 def _models(scope: Scope) -> Iterator[Path]:

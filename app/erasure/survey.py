@@ -141,14 +141,14 @@ def _rows_inside(scope: Scope, undecided: set[str]) -> Iterator[tuple[str, pa.Ta
     def rows_in(table: str, columns: Sequence[Columns]) -> Iterator[pa.Table]:
         subject = scope.subject.within(columns)
         for where in _ways(subject, lake.describe(table).schema):
-            for snapshot in _fullest(lake.history(table).snapshots):
+            for snapshot in fullest(lake.history(table).snapshots):
                 rows = lake.scan(table, where=where, snapshot=snapshot)
                 if (rows := rows.filter(subject.rows_of(rows))).num_rows:
                     yield rows
 
     for table in (name for name in lake.tables() if not name.startswith(LOG_PREFIX)):
         verdict = scope.lineage.table(table)
-        if verdict.erased and table in scope.lineage.sources:
+        if verdict.erased and table in scope.lineage.tables:
             yield from ((table, rows) for rows in rows_in(table, verdict.erased))
         if verdict.undecided and next(rows_in(table, verdict.undecided), None) is not None:
             undecided.add(table.removesuffix(DEAD_LETTERS))
@@ -175,10 +175,10 @@ def longer_keys(scope: Scope) -> frozenset[str]:
     if more or not scope.platform.has_lake:
         return frozenset()
     lake, keys = scope.platform.lake(), set[str]()
-    for table in (name for name in lake.tables() if name in scope.lineage.sources):
+    for table in (name for name in lake.tables() if name in scope.lineage.tables):
         texts = {each.name for each in lake.describe(table).schema if pa.types.is_string(each.type)}
         for name in texts.intersection(chain(*scope.lineage.table(table).erased)):
-            for snapshot in _fullest(lake.history(table).snapshots):
+            for snapshot in fullest(lake.history(table).snapshots):
                 column = lake.scan(table, columns=[name], snapshot=snapshot).column(name)
                 keys.update(column.filter(pc.match_substring(column, key)).unique().to_pylist())
     return frozenset(keys - {key})
@@ -205,7 +205,7 @@ def _ways(subject: Subject, schema: pa.Schema) -> Iterator[list[Condition]]:
         yield [Condition(n, "==", v) for n, v in parts if not is_compound(schema.field(n).type)]
 
 
-def _fullest(snapshots: Sequence[Snapshot]) -> Iterator[int]:
+def fullest(snapshots: Sequence[Snapshot]) -> Iterator[int]:
     """The snapshots that together have every row: the latest, and those before a removal."""
     for snapshot, following in zip_longest(snapshots, snapshots[1:]):
         is_next = following is not None and following.at == snapshot.until

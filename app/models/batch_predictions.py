@@ -18,9 +18,11 @@ from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import TABLE_PROJECT
 from tondo.app.platform.table_owners import check_predictions_table
 from tondo.app.store.large_work import join_with, runner_for
+from tondo.app.store.load_lock import load_lock
+from tondo.app.store.origins import Origin, marked_origins, origin_mark
 from tondo.app.store.retrieval import typed_file
 from tondo.app.store.storage_quota import StorageQuota
-from tondo.features.offline.lake import TableSpec
+from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
     SUFFIXES,
     check_output,
@@ -31,7 +33,7 @@ from tondo.features.offline.outputs import (
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
 from tondo.features.storage import open_storage
-from tondo.serving.batch import BatchModel, check_columns, predict_file
+from tondo.serving.batch import ADDED, BatchModel, check_columns, predict_file
 from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.package import load_package
 from tondo.training.package.answer import PREDICTION
@@ -128,9 +130,11 @@ def _write_predictions(
         count = _predict(platform, model, joined, target, advance)
         if is_table:
             predictions = pq.read_table(target)
-            StorageQuota.of(platform, project).check_tables([predictions])
-            lake.create(TableSpec(out, predictions.schema.remove_metadata()))
-            lake.append(out, predictions, digest=run, summary={TABLE_PROJECT: project})
+            marks = {TABLE_PROJECT: project, **_origin_marks(lake, spine, out, version.family)}
+            with load_lock(quota := StorageQuota.of(platform, project)):
+                quota.check_tables([predictions])
+                lake.create(TableSpec(out, predictions.schema.remove_metadata()))
+                lake.append(out, predictions, digest=run, summary=marks)
     return {
         "out": out,
         "rows": count,
@@ -141,6 +145,16 @@ def _write_predictions(
         "snapshots": dict(report.snapshots),
         "remarks": list(remarks.texts()),
     }
+
+
+def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:
+    """Where the new rows come from; an empty origin stands for those of an earlier release."""
+    marks = origin_mark(Origin(spine if _is_table(spine) else "", family=family))
+    if out in lake.tables():
+        table = lake.describe(out)
+        if table.rows and ADDED[1] in table.schema.names and not marked_origins(table.summary):
+            marks |= origin_mark(Origin())
+    return marks
 
 
 def _is_table(name: str) -> bool:

@@ -18,7 +18,9 @@ from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.applying import own_library
 from tondo.app.store.large_work import join_with
+from tondo.app.store.origins import Origin, record_origin
 from tondo.features.fingerprint import covers
+from tondo.features.language.expressions import Col
 from tondo.features.offline.join import Join, local_join, read_snapshots
 from tondo.features.offline.training_set import build_training_set
 from tondo.features.plan import ServicePlan, resolve
@@ -30,7 +32,7 @@ from tondo.training.learnable_rows import check_rows, rows_of_split
 from tondo.training.package import Package
 from tondo.training.progress import Progress, Report
 from tondo.training.sampling import sampled
-from tondo.training.spine import build_spine, spine_columns, spine_table
+from tondo.training.spine import LABEL, build_spine, spine_columns, spine_table
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +83,7 @@ class RowSource:
         plan = plans[self.model.service]
         versions = versions_that_read(self.platform, gallery, plan)
         lake = self.platform.lake()
+        record_origin(self.folder, self._origin(spine_columns(self.model, [plan, *needed])))
         frame = served_frame(self.model, plan, lake, versions, self.folder, needed)
         check_rows(self.model, read_frame(self.model, frame))
         return {plan.name: frame}
@@ -115,8 +118,16 @@ class RowSource:
             join=self._join(),
             clock=self.platform.clock,
         )
+        record_origin(Path(rows.folder), self._origin(spine.column_names))
         record = {"id": rows.id, "snapshots": dict(rows.snapshots), "digest": rows.digest}
         return TrainingFrame(plan, (rows.path,), record)
+
+    def _origin(self, names: Iterable[str]) -> Origin:
+        """The origin of a spine with these columns. A label can be a key, such as an item's."""
+        spine, columns = self.model.spine, {name: name for name in names if name != LABEL}
+        if isinstance(label := spine.labels().get(""), Col):
+            columns[LABEL] = label.name
+        return Origin(spine.place, columns, self.model.family)
 
     def champion_join(self, frames: Iterable[TrainingFrame]) -> comparison.Join:
         """Joins a champion's own features with rows of these frames.

@@ -10,6 +10,7 @@ from typing import Any
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.platform.compose import Platform
 from tondo.app.store.large_work import join_with
+from tondo.app.store.origins import Origin, record_origin
 from tondo.app.times import written
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.library import Library
@@ -159,7 +160,16 @@ def create_set(
             join=join_with(platform, advance),
             clock=platform.clock,
         )
+    record_origin(Path(training_set.folder), _origin_of(options.label))
     return {**set_data(training_set), "remarks": list(remarks.texts())}
+
+
+def _origin_of(label: Label | None) -> Origin:
+    """The table behind a set's label; its rows are from a file, or from its own views."""
+    if label is None:
+        return Origin()
+    value = {label.name: label.column} if isinstance(label.column, str) else {}
+    return Origin(label.source.table, {name: name for name in label.on} | value)
 
 
 def list_sets(platform: Platform) -> list[Data]:

@@ -244,11 +244,16 @@ def erase_from_parquet(path: Path, subject: Subject) -> Erased:
 def has_rows_of(path: Path, subject: Subject) -> bool:
     """Whether a Parquet file has rows of an entity."""
     with _opened(path) as file:
-        ways = subject.ways(file.schema_arrow)
-        names = list(dict.fromkeys(name for way in ways for name in way))
-        return bool(ways) and any(
+        names = subject.columns_in(file.schema_arrow)
+        return bool(names) and any(
             pc.any(subject.rows_of(table)).as_py() for table in _groups(file, names)
         )
+
+
+def schema_of(path: Path) -> pa.Schema:
+    """The columns of a Parquet file. Raises DamagedData."""
+    with _opened(path) as file:
+        return file.schema_arrow
 
 
 @contextmanager

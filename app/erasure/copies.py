@@ -1,0 +1,108 @@
+"""Follows the entity's rows into the training sets and runs that copied them from a table.
+
+A copied column holds the same entity's keys as in its table, whichever entity the copy's own model
+looks up by it.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+from tondo.app.erasure.lineage import Answers, Lineage
+from tondo.app.platform.compose import Platform
+from tondo.app.store.origins import Origin, origins_in, projects_that_made
+from tondo.features.offline.training_set import SPINE, schema_of
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX
+from tondo.training.gallery import ModelVersion
+from tondo.training.spine import LABEL
+
+SERVED = "served.parquet"
+_JOINED_LABEL = "label"
+
+
+@dataclass(frozen=True, slots=True)
+class Copy:
+    """What a training set or run has from tables.
+
+    ``origins`` are those of its tables that can have rows of the entity, and ``answers`` say whose
+    keys its copied columns hold. ``families`` learned from it, and ``projects`` made it.
+    """
+
+    origins: tuple[Origin, ...]
+    answers: Answers
+    families: frozenset[str]
+    projects: frozenset[str]
+
+
+class Copies:
+    """The copies in one installation."""
+
+    def __init__(self, platform: Platform, lineage: Lineage) -> None:
+        self._platform, self._lineage = platform, lineage
+
+    def of_set(self, folder: Path) -> Copy:
+        """What a training set has from tables."""
+        origins = origins_in(folder)
+        families = {version.family for version in self._versions.get(folder.name, ())}
+        guessed = {} if origins else self._guessed(folder / SPINE)
+        return self._copy(origins, families, projects_that_made(folder), guessed)
+
+    def of_run(self, folder: Path) -> Copy:
+        """What a run that learned from served features has from the table with its labels."""
+        origins, served = origins_in(folder), folder / SERVED
+        if not origins and served.exists():  # an earlier release made it
+            columns = {name: name for name in schema_of(served).names}
+            origins = [
+                Origin(table, columns, version.family)
+                for version in self._versions.get(folder.name, ())
+                for table in version.lineage.snapshots
+                if not table.startswith(LOG_PREFIX)
+            ]
+        return self._copy(origins, (), (), {})
+
+    def _copy(
+        self,
+        origins: Sequence[Origin],
+        families: Iterable[str],
+        projects: Iterable[str],
+        guessed: Answers,
+    ) -> Copy:
+        lineage, inventory = self._lineage, self._lineage.inventory
+        families = frozenset({*families, *(origin.family for origin in origins)} - {""})
+        owners = frozenset(map(inventory.present_name, projects))
+        return Copy(
+            tuple(origin for origin in origins if lineage.has_entity(origin.table)),
+            guessed | lineage.copied(origins),
+            families,
+            owners.union(*map(inventory.model_projects, families)),
+        )
+
+    def _guessed(self, spine: Path) -> Answers:
+        """For a set without a recorded origin: undecided where it may be from the entity's table.
+
+        A spine may be from any table that has all its columns, and a label from any with its key.
+        """
+        lineage = self._lineage
+        if not spine.exists():
+            return {}
+        names = tuple(name for name in schema_of(spine).names if name != LABEL)
+        return {
+            columns: None
+            for table in lineage.tables
+            for columns in lineage.table(table).erased
+            if set(columns) <= set(names)
+            and lineage.has_column(table, [columns if _JOINED_LABEL in names else names])
+        }
+
+    @cached_property
+    def _versions(self) -> dict[str, list[ModelVersion]]:
+        """The model versions by the id of their training set, or else of their run."""
+        versions = defaultdict[str, list[ModelVersion]](list)
+        with self._platform.gallery() as gallery:
+            for version in gallery.list():
+                versions[version.lineage.training_set or version.lineage.run_id].append(version)
+        return versions

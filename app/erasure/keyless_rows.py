@@ -1,0 +1,59 @@
+"""Recognizes copies of the entity's rows that lack its key, by the values that they do have.
+
+A model of shops may learn from a table of orders. Its training set then has the time, shop and
+label of a customer's orders, but not the customer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import chain
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.erasure.survey import Survey, fullest
+from tondo.app.store.origins import Origin
+from tondo.features.offline.training_set import schema_of
+from tondo.features.subject import is_among, is_compound
+
+
+def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Iterator[pa.Table]:
+    """The entity's rows of each origin, in the columns and types of a Parquet file with copies.
+
+    A row is left out if another entity has one with the same values: a copy could be of either.
+    """
+    for origin in (origin for origin in origins if origin.table in survey.changed):
+        lake, schema = survey.platform.lake(), schema_of(copy)
+        if origin.table not in lake.tables():  # an external table
+            continue
+        stored = lake.describe(origin.table).schema
+        subject = survey.scope.subject.within(survey.scope.lineage.table(origin.table).erased)
+        keys = set(chain(*subject.ways(stored)))
+        fields = [
+            field
+            for field in schema
+            if origin.columns.get(field.name) == field.name
+            and field.name in stored.names
+            and not is_compound(field.type)
+        ]
+        names = [field.name for field in fields]
+        if not names or keys.issubset(names):
+            continue
+        for snapshot in fullest(lake.history(origin.table).snapshots):
+            rows = lake.scan(origin.table, columns=[*keys.union(names)], snapshot=snapshot)
+            is_own, rows = subject.rows_of(rows), rows.select(names)
+            own, others = rows.filter(is_own), rows.filter(pc.invert(is_own))
+            twins = others.filter(is_among(others, own))
+            yield _cast(own.filter(pc.invert(is_among(own, twins))), pa.schema(fields))
+
+
+def _cast(rows: pa.Table, schema: pa.Schema) -> pa.Table:
+    """The rows in other types, without those that do not fit: they cannot have been copied."""
+    fitting = [schema.empty_table()]
+    for index in range(rows.num_rows):
+        with suppress(pa.ArrowInvalid):
+            fitting.append(rows.slice(index, 1).cast(schema))
+    return pa.concat_tables(fitting).combine_chunks()

@@ -1,0 +1,45 @@
+"""Names the model packages that hold the key. They are immutable, so they cannot be cleaned."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pyarrow.compute as pc
+
+from tondo.app.erasure import feature_values
+from tondo.app.erasure.scope import Scope
+from tondo.app.errors import DamagedData
+from tondo.app.store.served_log import package_behind
+from tondo.training.package import Package
+
+
+def packages_with_key(scope: Scope) -> Iterator[str]:
+    """A message for each version with the key in its sample rows or among its categories."""
+    platform = scope.platform
+    with platform.gallery() as gallery:
+        for family in gallery.families():
+            if not feature_values.in_inputs(scope.lineage, family, scope.model(family).erased):
+                continue
+            for version in gallery.list(family):
+                try:
+                    name = (family, version.version)
+                    package = package_behind(platform.artifacts(), gallery, name)
+                    if package is not None and _has_key(scope, family, package):
+                        yield (
+                            f"the package of {version.name} has the key as a feature value: "
+                            "train a new version, delete this package (see tondo models prune "
+                            "--help), then erase again"
+                        )
+                except DamagedData as error:
+                    yield f"the package of {version.name} was not searched: {error.what}"
+
+
+def _has_key(scope: Scope, family: str, package: Package) -> bool:
+    values = feature_values.in_inputs(scope.lineage, family, scope.model(family).erased)
+    subject = scope.subject.within(()).also_in(values)
+    if pc.any(subject.rows_of(package.samples())).as_py():
+        return True
+    return any(
+        subject.is_in({name.replace(":", "__"): column.categories for name in column.expr.names()})
+        for column in package.manifest.columns
+    )

@@ -1,0 +1,79 @@
+"""Records which table the rows of a training set, a run or batch predictions were copied from.
+
+Definitions do not say this, and an erasure needs it to find the copies.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import uuid
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import orjson
+
+from tondo.app.errors import DamagedData
+from tondo.features.offline.lake import MARK
+
+MADE_BY = "project."
+"""Begins the name of an empty file in a training set's folder for each project that made it."""
+_ORIGIN = "origin."
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """The table that rows were copied from ("" for a file), and the model they were copied for.
+
+    ``columns`` maps the columns of the copy to those of the table. Batch predictions leave it
+    empty, because they copy all columns.
+    """
+
+    table: str = ""
+    columns: Mapping[str, str] = field(default_factory=dict)
+    family: str = ""
+
+    def data(self) -> dict[str, object]:
+        """Converts it to JSON data."""
+        return {"table": self.table, "columns": dict(self.columns), "family": self.family}
+
+    @property
+    def name(self) -> str:
+        """A name that only equal origins share; one copy can have several origins."""
+        text = orjson.dumps(self.data(), option=orjson.OPT_SORT_KEYS)
+        return f"{_ORIGIN}{hashlib.sha256(text).hexdigest()[:12]}"
+
+
+def record_origin(folder: Path, origin: Origin) -> None:
+    """Adds an origin to the folder of a training set or run."""
+    part = folder / f".{uuid.uuid4()}.part"  # others may record the same origin at the same time
+    part.write_bytes(orjson.dumps(origin.data()))
+    part.replace(folder / f"{origin.name}.json")
+
+
+def origins_in(folder: Path) -> list[Origin]:
+    """The origins of a training set or run; earlier releases recorded none. Raises DamagedData."""
+    origins = []
+    for path in sorted(folder.glob(f"{_ORIGIN}*.json")):
+        try:
+            origins.append(Origin(**orjson.loads(path.read_bytes())))
+        except (orjson.JSONDecodeError, TypeError) as error:
+            raise DamagedData(f"{path} is damaged: {error}", f"Remove {path}.") from None
+    return origins
+
+
+def origin_mark(origin: Origin) -> dict[str, str]:
+    """An origin as an entry for the summary of a snapshot, which later snapshots keep."""
+    return {f"{MARK}{origin.name}": orjson.dumps(origin.data()).decode()}
+
+
+def marked_origins(summary: Mapping[str, str]) -> list[Origin]:
+    """The origins in the summary of a table."""
+    marks = (text for key, text in sorted(summary.items()) if key.startswith(f"{MARK}{_ORIGIN}"))
+    # The offsets of a stream named "origin" have the same prefix.
+    return [Origin(**orjson.loads(text)) for text in marks if not text.isdigit()]
+
+
+def projects_that_made(folder: Path) -> set[str]:
+    """The projects that created a training set with ``tondo sets create``."""
+    return {path.name.removeprefix(MADE_BY) for path in folder.glob(f"{MADE_BY}*")}
