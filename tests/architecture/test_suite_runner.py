@@ -339,19 +339,38 @@ def test_resuming_runs_a_suite_that_failed_for_someone_else(repository, simulate
     assert simulated.ran == ["left"]
 
 
+def test_a_conftest_at_the_top_affects_all_suites(repository):
+    """So does what it imports."""
+    repository.write("conftest.py", "import fixtures")
+    repository.write("fixtures.py", "")
+    inputs = Checkout(repository.root).inputs(load_suites(repository.root)["left"])
+    assert {"conftest.py", "fixtures.py"} <= inputs
+
+
+def test_a_link_to_a_folder_is_an_input(repository):
+    """Git tracks it like a file."""
+    link, suite = repository.root / "source/left/data", load_suites(repository.root)["left"]
+    digests = {Checkout(repository.root).digest(suite)}
+    for target in ("../right", "../../checks"):
+        link.unlink(missing_ok=True)
+        link.symlink_to(target)
+        digests.add(Checkout(repository.root).digest(suite))
+    assert len(digests) == 3
+
+
+@pytest.mark.parametrize("file", ["requirements-dev.lock", "source/native.c"])
 @pytest.mark.parametrize("arguments", ["all", "run left right", "ci --seconds 9999"])
-def test_a_run_stops_when_the_dependencies_change(repository, monkeypatch, capsys, arguments):
-    """Later suites would pass with the old packages, and be recorded for the new ones."""
+def test_a_run_stops_when_the_dependencies_change(repository, monkeypatch, capsys, arguments, file):
+    """Later suites would pass with what was installed or compiled before, and be recorded."""
 
     def run_suite(checkout, suite, arguments):
-        if not (repository.root / "requirements-dev.lock").exists():
-            repository.write("requirements-dev.lock", "ray==3")
+        repository.write(file, "new")
         return Result(suite.name, passed=1)
 
     monkeypatch.setattr(command, "run_suite", run_suite)
     assert repository.run(*arguments.split()) == 2
-    assert "dependencies changed" in capsys.readouterr().err
-    assert sorted(repository.affected()) == ["left", "right", "wide"]
+    assert "changed during the run" in capsys.readouterr().err
+    assert "wide" in repository.affected()
 
 
 def test_the_complete_run_fails_if_files_change_after_their_suite(repository, monkeypatch, capsys):

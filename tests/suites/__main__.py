@@ -102,7 +102,7 @@ def _run(
     checkout = Checkout(root)
     if checkout.dependencies() != installed:
         raise CheckoutError(
-            "The dependencies changed during the run. Hint: run the command again to install them."
+            "The dependencies or the C code changed during the run. Hint: run the command again."
         )
     print(f"\n=== {suite.name}: {suite.about}", flush=True)
     modified_times, digest = checkout.modified_times(suite), checkout.digest(suite)

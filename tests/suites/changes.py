@@ -24,6 +24,7 @@ from tests.suites.definitions import QUICK, Suite, load_suites, matches
 
 RECORD = "tests/suites/passed.json"
 _SHARED_INPUTS = ("pyproject.toml", "*pytest.ini", "*pytest.toml", "requirements-dev.lock")
+_BUILD_INPUTS = ("requirements*.lock", "hatch_build.py", "*/*.c")
 _RECENT_COMMITS = 500
 _TEST_MODULE = re.compile(r"(^|/)(test_[^/]*|[^/]*_test)\.py$")  # as in pytest
 
@@ -75,7 +76,8 @@ class Checkout:
     def files(self) -> list[str]:
         """All files that Git does not ignore."""
         listed = self._git("ls-files", "-z", "--cached", "--others", "--exclude-standard")
-        return sorted({file for file in listed.split("\0") if (self.root / file).is_file()})
+        paths = {file: self.root / file for file in listed.split("\0")}
+        return sorted(file for file, path in paths.items() if path.is_file() or path.is_symlink())
 
     def test_files(self, suite: Suite) -> list[str]:
         """The files in which pytest looks for the suite's tests."""
@@ -86,7 +88,7 @@ class Checkout:
         """The source that a suite protects, its tests, what they import, and the dependencies."""
         tests = self.test_files(suite)
         folders = {folder for test in tests for folder in PurePosixPath(test).parents}
-        conftests = [f"{folder}/conftest.py" for folder in folders]
+        conftests = [str(folder / "conftest.py") for folder in folders]
         servers = [f"tests/servers/{server}.py" for server in suite.servers]
         patterns = [*suite.protects, *_SHARED_INPUTS]
         listed = {file for file in self.files if matches(file, patterns)} - {RECORD}
@@ -100,17 +102,17 @@ class Checkout:
         for file in sorted(self.inputs(suite)):
             path = self.root / file
             total.update(f"{file} {os.access(path, os.X_OK)}".encode())
-            total.update(hashlib.sha256(path.read_bytes()).digest())
+            total.update(hashlib.sha256(_content(path)).digest())
         return total.hexdigest()[:16]
 
     def dependencies(self) -> list[bytes]:
-        """The contents of the files that all suites share, which decide what is installed."""
-        shared = (file for file in self.files if matches(file, _SHARED_INPUTS))
-        return [(self.root / file).read_bytes() for file in shared]
+        """The contents of the files that decide what make installs and compiles."""
+        patterns = _SHARED_INPUTS + _BUILD_INPUTS
+        return [_content(self.root / file) for file in self.files if matches(file, patterns)]
 
     def modified_times(self, suite: Suite) -> dict[str, int]:
         """When each input was last written. Unlike the digest, this shows an undone change."""
-        return {file: (self.root / file).stat().st_mtime_ns for file in self.inputs(suite)}
+        return {file: (self.root / file).lstat().st_mtime_ns for file in self.inputs(suite)}
 
     def age(self, suite: Suite) -> int:
         """How recently the suite's inputs changed: 0 if uncommitted, 1 in HEAD, and so on."""
@@ -161,7 +163,7 @@ class Checkout:
             file = pending.pop()
             if file not in reached and file in existing:
                 reached.add(file)
-                if file.startswith("tests/") or _TEST_MODULE.search(file):
+                if file.startswith("tests/") or _TEST_MODULE.search(file) or _is_conftest(file):
                     pending += _imported_files(file, (self.root / file).read_bytes())
         return reached
 
@@ -176,10 +178,19 @@ class Checkout:
             ) from None
 
 
+def _content(path: Path) -> bytes:
+    """A file's bytes, or the target of a link to a folder."""
+    return path.read_bytes() if path.is_file() else bytes(path.readlink())
+
+
+def _is_conftest(file: str) -> bool:
+    return PurePosixPath(file).name == "conftest.py"
+
+
 def _imported_files(file: str, source: bytes) -> Iterator[str]:
     """The files of this repository that a module may import. Some of them may not exist."""
     # The fixtures of a conftest.py import the servers of all suites, each only when it is used.
-    for node in _imports_in(source, in_functions=not file.endswith("conftest.py")):
+    for node in _imports_in(source, in_functions=not _is_conftest(file)):
         package: list[str] = []
         if isinstance(node, ast.ImportFrom):
             package += file.split("/")[: -node.level] if node.level else []

@@ -169,7 +169,8 @@ class _Report:
             self._retryable[test] &= getattr(report, "retryable", False)
         elif report.skipped:
             self._skipped.add(test)
-        if report.when == "call" or not report.passed:
+        is_subtest = isinstance(report, pytest.SubtestReport)
+        if (report.when == "call" and not is_subtest) or not report.passed:
             self._finished.add(test)
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:

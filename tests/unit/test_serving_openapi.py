@@ -61,7 +61,7 @@ def fuzz(operation: Any, mode: GenerationMode, examples: int) -> None:
     """
     vague = [positive_data_acceptance] if operation.path.endswith("/infer") else []
 
-    @settings(max_examples=examples, database=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=examples, suppress_health_check=list(HealthCheck))
     @given(operation.as_strategy(generation_mode=mode))
     def ask(case: Any) -> None:
         case.body = written(case.body)
