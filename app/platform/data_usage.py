@@ -25,7 +25,6 @@ from tondo.features.offline.footprint import Footprint, loads
 from tondo.features.offline.lake import MARK
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.sources import DEAD_LETTERS, Source
-from tondo.features.stream.landing import landed_offsets
 from tondo.features.stream.log import EventLog
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 
@@ -221,6 +220,8 @@ def _rows_since(tables: Sequence[Footprint], partitions: Sequence[_Partition], s
 def _log_bytes(
     source: Source, partitions: Sequence[_Partition], tables: Mapping[str, Footprint], start: int
 ) -> int:
+    from tondo.features.stream.landing import landed_offsets  # loads all file readers
+
     names = (source.table, f"{source.table}{DEAD_LETTERS}")
     landed = landed_offsets([tables[name].marks for name in names if name in tables], source)
     return sum(each.bytes_after(landed[each.number], start) for each in partitions)

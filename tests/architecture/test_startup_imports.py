@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-UNWANTED = ["jsonschema", "tondo.genai_gateway.exchange"]
+UNWANTED = ["jsonschema", "python_calamine", "pyarrow.parquet", "tondo.genai_gateway.exchange"]
 
 
 def test_a_command_does_not_load_the_gateway_or_the_file_readers(root: Path) -> None:
