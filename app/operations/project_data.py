@@ -15,14 +15,12 @@ from tondo.app.operations.reach import Reach
 from tondo.app.operations.subjects import families_in
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import TABLE_PROJECT
+from tondo.app.store.origins import MADE_BY, projects_that_made
 from tondo.app.store.prediction_table import family_table
 from tondo.app.store.retrieval import find_set
 from tondo.features.offline.training_set import TrainingSet, training_sets
 from tondo.features.sources import DEAD_LETTERS
 from tondo.serving.prediction_logs.buffer import table_name
-
-_MARK = "project."
-"""The prefix of the empty marker files that name the projects which created a training set."""
 
 
 def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:
@@ -66,7 +64,7 @@ def mark_set(platform: Platform, who: Identity, id: str) -> None:
     with platform.catalog() as catalog:
         is_known = catalog.find("Project", project) is not None
     if is_known and who.may(Role.DEVELOPER, project):
-        (platform.home.training_sets / id / f"{_MARK}{project}").touch()
+        (platform.home.training_sets / id / f"{MADE_BY}{project}").touch()
 
 
 def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
@@ -84,7 +82,9 @@ def visible_sets(platform: Platform, who: Identity) -> list[TrainingSet]:
 
     def is_visible(each: TrainingSet) -> bool:
         views = [f"FeatureView/{part['view']['name']}" for part in each.plan["views"]]
-        projects = _marked(each) | trained[each.id] or _sole_reader(reach, resources, each, views)
+        projects = projects_that_made(Path(each.folder)) | trained[each.id] or _sole_reader(
+            reach, resources, each, views
+        )
         is_readable = all(who.may(role, project) for role, project in reach.reading(views))
         return is_readable and any(who.may(Role.VIEWER, project) for project in projects)
 
@@ -102,10 +102,6 @@ def visible_set(platform: Platform, who: Identity, id: str) -> TrainingSet:
     if not matching:
         raise NotFound(f"training set {id!r} not found", "List them: tondo sets list")
     return matching[0]
-
-
-def _marked(training_set: TrainingSet) -> set[str]:
-    return {path.name.removeprefix(_MARK) for path in Path(training_set.folder).glob(f"{_MARK}*")}
 
 
 def _trained_on(platform: Platform) -> defaultdict[str, set[str]]:
