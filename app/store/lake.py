@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.data_usage import counted_snapshots
 from tondo.app.platform.job_records import clear_record
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.app.store.row_retention import RowRetention
@@ -57,7 +58,8 @@ def maintain(
     """
     if not platform.has_lake:
         return []
-    lake, now, needed = platform.lake(), platform.clock.now(), needed_snapshots(platform)
+    lake, now = platform.lake(), platform.clock.now()
+    needed = needed_snapshots(platform) | counted_snapshots(platform)
     if not is_trial:
         platform.clear_exchange(older_than=_EXCHANGED)
     if not is_trial and platform.cluster() is None and platform.home.spool.exists():

@@ -81,7 +81,8 @@ class StorageQuota:
             new = _size_of(valid if is_whole else map(known.fresh, valid))
         rejected = _size_of(screen.dead)
         if new.rows or rejected.rows:
-            self.check(Addition(new.rows + rejected.rows, new.bytes + rejected.bytes))
+            rows = new.rows + rejected.rows - screen.counts["unexpected"]  # these are in both
+            self.check(Addition(rows, new.bytes + rejected.bytes))
 
 
 def _size_of(tables: Iterable[pa.Table]) -> Addition:

@@ -328,6 +328,7 @@ def test_a_kept_row_that_fails_an_expectation_counts_once(shop: Shop) -> None:
     """It is also among the dead letters."""
     checked = replace(ORDERS, name="checked", table="lake.checked")
     shop.apply(replace(checked, expect=Expect({"never": col("id") == "none"}, keep=True)))
+    shop.limit(rows_per_day=3)
     assert shop.ingest("checked", shop.file(3))["rows"] == 3
     assert shop.platform.lake().describe("lake.checked_dead_letters").rows == 3
     assert shop.used()[0] == 3
