@@ -48,10 +48,13 @@ $(READY): requirements.lock pyproject.toml hatch_build.py features/native.c
 # What tests, checks and benchmarks need besides: all extras, and tools.
 check format docs test test-all suites test-ray fuzz cluster-demo bench: $(TOOLS)
 
+# The target lists the locked packages. One that leaves the lock is uninstalled, or tests could still import it.
 $(TOOLS): requirements-dev.lock | $(READY)
-	@$(PIP_SETTINGS); export VIRTUAL_ENV=$(CURDIR)/$(VENV); set -x; \
-		$(BIN)/uv pip install --quiet --no-deps --require-hashes -r requirements-dev.lock
-	@touch $@
+	@sed -n 's/^\([a-zA-Z0-9][a-zA-Z0-9._-]*\).*==.*/\1/p' $< > $@.new
+	@$(PIP_SETTINGS); export VIRTUAL_ENV=$(CURDIR)/$(VENV); dropped=$$(grep -svxFf $@.new $@); set -x; \
+		{ test -z "$$dropped" || $(BIN)/uv pip uninstall --quiet $$dropped; } && \
+		$(BIN)/uv pip install --quiet --no-deps --require-hashes -r $<
+	@mv $@.new $@
 
 check: setup $(TYPES) ## check formatting, lint, types and import contracts
 	$(BIN)/ruff format --check .

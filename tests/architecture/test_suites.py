@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import subprocess
 from dataclasses import replace
 from pathlib import PurePosixPath
 
@@ -45,6 +46,26 @@ def test_every_test_file_has_a_test(checkout):
     a_test = re.compile(r"^(def test_|class Test|from tests\S+ import \*)", re.MULTILINE)
     files = checkout.test_files(SUITES[QUICK])
     assert [file for file in files if not a_test.search((ROOT / file).read_text())] == []
+
+
+def test_all_tests_for_the_newest_ray_are_in_its_suite(checkout):
+    """They also belong to another suite, so they would not fail for the lack of one."""
+    files, mark = checkout.test_files(SUITES[QUICK]), SUITES["newest-ray"].mark
+    marked = {file for file in files if f"mark.{mark}" in (ROOT / file).read_text()}
+    assert marked and marked <= set(checkout.test_files(SUITES["newest-ray"]))
+
+
+def test_make_uninstalls_what_leaves_the_lock(tmp_path):
+    """Otherwise tests that still import it would pass here, and fail in a new environment."""
+    (uv := tmp_path / ".venv/bin/uv").parent.mkdir(parents=True)
+    uv.write_text('#!/bin/sh\necho "$@" >> calls\n')
+    uv.chmod(0o755)
+    make = ["make", "-f", ROOT / "Makefile", "-B", "-o", ".venv/.ready", ".venv/.ready-dev"]
+    for lock in ("a==1\na-b==1 ; os_name == 'nt'\nc==1\n    # via a\n", "a==2\nc==1\nd==1\n"):
+        (tmp_path / "requirements-dev.lock").write_text(lock)
+        subprocess.run(make, cwd=tmp_path, check=True)
+    calls = (tmp_path / "calls").read_text().splitlines()
+    assert [call for call in calls if "uninstall" in call] == ["pip uninstall --quiet a-b"]
 
 
 def test_every_pattern_matches_a_file(checkout):

@@ -111,8 +111,8 @@ class Checkout:
         return [_content(self.root / file) for file in self.files if matches(file, patterns)]
 
     def modified_times(self, suite: Suite) -> dict[str, int]:
-        """When each input was last written. Unlike the digest, this shows an undone change."""
-        return {file: (self.root / file).lstat().st_mtime_ns for file in self.inputs(suite)}
+        """When each input was written or moved. Unlike the digest, this shows an undone change."""
+        return {file: (self.root / file).lstat().st_ctime_ns for file in self.inputs(suite)}
 
     def age(self, suite: Suite) -> int:
         """How recently the suite's inputs changed: 0 if uncommitted, 1 in HEAD, and so on."""
