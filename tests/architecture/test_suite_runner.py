@@ -665,13 +665,24 @@ def test_the_teardown_of_a_failed_test_has_a_time_limit(repository):
     assert not (repository.root / "outlasted.tries").exists()
 
 
-def test_a_deleted_file_is_a_recent_change(repository):
+def test_a_replaced_source_is_compiled_again(repository, monkeypatch):
+    """Python would trust its bytecode, because the size and the time are the same."""
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    repository.write("checks/test_left.py", HEADER + "def test_it(): import source.left.code")
+    for code, status in (("assert 1", 0), ("assert 0", 1)):
+        repository.write("source/left/code.py", code)
+        os.utime(repository.root / "source/left/code.py", (1e9, 1e9))
+        assert repository.run("run", "left") == status
+
+
+@pytest.mark.parametrize("removal", ["rm source/right/more.py", "mv source/right/more.py more.py"])
+def test_a_deleted_file_is_a_recent_change(repository, removal):
     """Its suite goes before one whose source changed earlier."""
-    repository.write("source/right/more.py", "")
+    repository.write("source/right/more.py", "more = 1")
     repository.commit()
     repository.write("source/left/code.py", "changed = True")
     repository.commit()
-    repository.git("rm", "-q", "source/right/more.py")
+    repository.git(*removal.split())
     repository.commit()
     checkout, suites = Checkout(repository.root), load_suites(repository.root)
     assert (checkout.age(suites["right"]), checkout.age(suites["left"])) == (1, 2)

@@ -130,9 +130,11 @@ class Checkout:
     @cached_property
     def _history(self) -> list[list[str]]:
         """The files changed in the working tree, and then in each commit, newest first."""
-        uncommitted = self._git("diff", "--name-only", "HEAD")
+        uncommitted = self._git("diff", "--no-renames", "--name-only", "HEAD")
         untracked = self._git("ls-files", "--others", "--exclude-standard")
-        log = self._git("log", f"-{_RECENT_COMMITS}", "--name-only", "--format=%x00")
+        log = self._git(
+            "log", f"-{_RECENT_COMMITS}", "--no-renames", "--name-only", "--format=%x00"
+        )
         return [changed.splitlines() for changed in (uncommitted + untracked + log).split("\0")]
 
     @cached_property

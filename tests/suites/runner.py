@@ -44,6 +44,7 @@ def run_suite(checkout: Checkout, suite: Suite, pytest_arguments: Sequence[str] 
         python = _prepare(checkout.root, suite)
     except subprocess.CalledProcessError as error:
         return Result(suite.name, failed=[f"setup failed: {' '.join(error.cmd)}"])
+    _remove_stale_bytecode(checkout)
     start = time.monotonic()  # without downloads, which only the first run has
     result = _run_tests(checkout, suite, python, pytest_arguments)
     result.seconds = time.monotonic() - start
@@ -64,6 +65,16 @@ def _prepare(root: Path, suite: Suite) -> str:
         return sys.executable
     subprocess.run(["make", "--no-print-directory", suite.environment], cwd=root, check=True)
     return str(root / suite.environment / "bin" / "python")
+
+
+def _remove_stale_bytecode(checkout: Checkout) -> None:
+    """Python compares only size and whole seconds, so it can miss that a source was replaced."""
+    for folder in {(checkout.root / file).parent for file in checkout.files}:
+        for bytecode in folder.glob("__pycache__/*.pyc"):
+            source = folder / f"{bytecode.name.partition('.')[0]}.py"
+            with suppress(FileNotFoundError):
+                if source.stat().st_ctime_ns > bytecode.stat().st_mtime_ns:
+                    bytecode.unlink()
 
 
 def _run_tests(checkout: Checkout, suite: Suite, python: str, extra: Sequence[str]) -> Result:
