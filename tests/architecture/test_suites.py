@@ -52,7 +52,8 @@ def test_all_tests_for_the_newest_ray_are_in_its_suite(checkout):
     """They also belong to another suite, so they would not fail for the lack of one."""
     files, mark = checkout.test_files(SUITES[QUICK]), SUITES["newest-ray"].mark
     marked = {file for file in files if f"mark.{mark}" in (ROOT / file).read_text()}
-    assert marked and marked <= set(checkout.test_files(SUITES["newest-ray"]))
+    assert marked
+    assert marked <= set(checkout.test_files(SUITES["newest-ray"]))
 
 
 def test_make_uninstalls_what_leaves_the_lock(tmp_path):
