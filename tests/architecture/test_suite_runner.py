@@ -358,19 +358,19 @@ def test_a_link_to_a_folder_is_an_input(repository):
     assert len(digests) == 3
 
 
-@pytest.mark.parametrize("file", ["requirements-dev.lock", "source/native.c"])
+@pytest.mark.parametrize("file", ["requirements-dev.lock", "source/native.c", DEFINITIONS])
 @pytest.mark.parametrize("arguments", ["all", "run left right", "ci --seconds 9999"])
 def test_a_run_stops_when_the_dependencies_change(repository, monkeypatch, capsys, arguments, file):
     """Later suites would pass with what was installed or compiled before, and be recorded."""
 
     def run_suite(checkout, suite, arguments):
-        repository.write(file, "new")
+        repository.write(file, SUITES + "# new")
         return Result(suite.name, passed=1)
 
     monkeypatch.setattr(command, "run_suite", run_suite)
     assert repository.run(*arguments.split()) == 2
     assert "changed during the run" in capsys.readouterr().err
-    assert "wide" in repository.affected()
+    assert "right" not in read_passes(repository.root / RESULTS / "progress.json")
 
 
 def test_the_complete_run_fails_if_files_change_after_their_suite(repository, monkeypatch, capsys):
@@ -673,6 +673,30 @@ def test_a_replaced_source_is_compiled_again(repository, monkeypatch):
         repository.write("source/left/code.py", code)
         os.utime(repository.root / "source/left/code.py", (1e9, 1e9))
         assert repository.run("run", "left") == status
+
+
+def test_a_deleted_package_cannot_be_imported(repository, monkeypatch):
+    """Its bytecode would keep the folder, which Python takes for a namespace package."""
+    monkeypatch.delenv("PYTHONDONTWRITEBYTECODE", raising=False)
+    repository.write("source/left/old/__init__.py", "")
+    repository.write("checks/test_left.py", HEADER + "def test_it(): import source.left.old")
+    repository.commit()
+    assert repository.run("run", "left") == 0
+    repository.git("rm", "-qr", "source/left/old")
+    assert repository.run("run", "left") == 1
+
+
+def test_a_suite_is_affected_while_it_runs(repository, monkeypatch):
+    """So it stays affected if the runner is killed."""
+    seen = []
+
+    def run_suite(checkout, suite, arguments):
+        seen.extend(repository.affected())
+        return Result(suite.name, passed=1)
+
+    monkeypatch.setattr(command, "run_suite", run_suite)
+    assert repository.run("run", "left", "--pytest=-x") == 0
+    assert (seen, repository.affected()) == (["left"], [])
 
 
 @pytest.mark.parametrize("removal", ["rm source/right/more.py", "mv source/right/more.py more.py"])

@@ -102,27 +102,23 @@ def _run(
     checkout = Checkout(root)
     if checkout.dependencies() != installed:
         raise CheckoutError(
-            "The dependencies or the C code changed during the run. Hint: run the command again."
+            "Dependencies, C code or suites changed during the run. Hint: run the command again."
         )
     print(f"\n=== {suite.name}: {suite.about}", flush=True)
     modified_times, digest = checkout.modified_times(suite), checkout.digest(suite)
-    records = _records(suite)
-    try:
-        result = run_suite(checkout, suite, pytest_arguments)
-    except (KeyboardInterrupt, SystemExit):  # perhaps because a test had failed
-        for record in records:
-            revoke_pass(root / record, suite.name)
-        raise
+    earlier = {record: read_passes(root / record).get(suite.name) for record in _records(suite)}
+    for record in earlier:  # the run may be interrupted or killed after a test has failed
+        revoke_pass(root / record, suite.name)
+    result = run_suite(checkout, suite, pytest_arguments)
     overrides = pytest_arguments or any(map(os.environ.get, _OVERRIDES))
     incomplete = result.skipped or overrides
     if Checkout(root).modified_times(suite) != modified_times:
         print(f"The inputs of {suite.name} changed during the run, so no pass is recorded.")
         incomplete = True
-    for record in records:
-        if result.failed or result.flaky:
-            revoke_pass(root / record, suite.name)
-        elif not incomplete:
-            record_pass(root / record, suite.name, Pass(digest, round(result.seconds)))
+    for record, earlier_pass in earlier.items():
+        latest = earlier_pass if incomplete else Pass(digest, round(result.seconds))
+        if latest and not (result.failed or result.flaky):
+            record_pass(root / record, suite.name, latest)
     return result
 
 

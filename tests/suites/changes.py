@@ -20,11 +20,11 @@ from functools import cache, cached_property
 from itertools import accumulate, takewhile
 from pathlib import Path, PurePosixPath
 
-from tests.suites.definitions import QUICK, Suite, load_suites, matches
+from tests.suites.definitions import DEFINITIONS, QUICK, Suite, load_suites, matches
 
 RECORD = "tests/suites/passed.json"
 _SHARED_INPUTS = ("pyproject.toml", "*pytest.ini", "*pytest.toml", "requirements-dev.lock")
-_BUILD_INPUTS = ("requirements*.lock", "hatch_build.py", "*/*.c")
+_BUILD_INPUTS = ("requirements*.lock", "hatch_build.py", "*/*.c", DEFINITIONS)
 _RECENT_COMMITS = 500
 _TEST_MODULE = re.compile(r"(^|/)(test_[^/]*|[^/]*_test)\.py$")  # as in pytest
 
@@ -106,13 +106,19 @@ class Checkout:
         return total.hexdigest()[:16]
 
     def dependencies(self) -> list[bytes]:
-        """The contents of the files that decide what make installs and compiles."""
+        """The contents of the files that a run installs, compiles or reads once, at its start."""
         patterns = _SHARED_INPUTS + _BUILD_INPUTS
         return [_content(self.root / file) for file in self.files if matches(file, patterns)]
 
     def modified_times(self, suite: Suite) -> dict[str, int]:
         """When each input was written or moved. Unlike the digest, this shows an undone change."""
-        return {file: (self.root / file).lstat().st_ctime_ns for file in self.inputs(suite)}
+        files = self.inputs(suite) | {DEFINITIONS}
+        return {file: (self.root / file).lstat().st_ctime_ns for file in files}
+
+    def untracked_folders(self) -> list[Path]:
+        """The topmost folders without a tracked file, including those that Git ignores."""
+        listed = self._git("ls-files", "-z", "--others", "--directory").split("\0")
+        return [self.root / path for path in listed if path.endswith("/")]
 
     def age(self, suite: Suite) -> int:
         """How recently the suite's inputs changed: 0 if uncommitted, 1 in HEAD, and so on."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -68,7 +69,15 @@ def _prepare(root: Path, suite: Suite) -> str:
 
 
 def _remove_stale_bytecode(checkout: Checkout) -> None:
-    """Python compares only size and whole seconds, so it can miss that a source was replaced."""
+    """Removes bytecode that would hide a change from Python.
+
+    It keeps the folder of a deleted package importable, and it is trusted if the source has the
+    same size and was written in the same second.
+    """
+    for folder in checkout.untracked_folders():
+        has_only_bytecode = all(p.is_dir() or p.suffix == ".pyc" for p in folder.rglob("*"))
+        if has_only_bytecode and any(folder.rglob("__pycache__")):
+            shutil.rmtree(folder)
     for folder in {(checkout.root / file).parent for file in checkout.files}:
         for bytecode in folder.glob("__pycache__/*.pyc"):
             source = folder / f"{bytecode.name.partition('.')[0]}.py"
