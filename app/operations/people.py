@@ -16,11 +16,12 @@ from tondo.app.lifecycle.audit import changes as decisions
 from tondo.app.lifecycle.audit import verify
 from tondo.app.operations import key_owners
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.own_audit import own_entries
 from tondo.app.operations.permissions import Data
+from tondo.app.operations.project_audit import visible_entries
 from tondo.app.operations.subjects import SLASH
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration
+from tondo.features.naming import did_you_mean
 from tondo.genai_gateway.records import audit as gateway_audit
 from tondo.serving.web.project_keys import project_of_key
 
@@ -49,7 +50,7 @@ def audit(
     project = key_owners.default_project(who)
     if project and name and "/" not in name and kind.lower().removesuffix("s") == KEY.lower():
         of = f"{KEY}/{project}/{name}"
-    return own_entries(platform, who, decisions(platform, of, actor, since))
+    return visible_entries(platform, who, decisions(platform, of, actor, since))
 
 
 @operation("GET", "/audit/verification", Role.OPERATOR)
@@ -85,7 +86,21 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> Data:
     if (project := project_of_key(name)) and set(projects) <= {project}:
         key_owners.check_patterns(platform, project, only)
         only, projects = (only, [project]) if role else (only or [*key_owners.EVERYTHING], [])
-    return {"name": request.name, "key": make_key(platform, name, only, length, role, projects)}
+    remarks = _unknown_projects(platform, who, {*projects, project} - {""})
+    key = make_key(platform, name, only, length, role, projects)
+    return {"name": request.name, "key": key, **({"remarks": remarks} if remarks else {})}
+
+
+def _unknown_projects(platform: Platform, who: Identity, projects: set[str]) -> list[str]:
+    """Warnings, not errors, because scripts may create keys before they apply the project."""
+    if not projects:
+        return []
+    with platform.catalog() as catalog:
+        known = [p.name for p in catalog.resources("Project") if who.may(Role.VIEWER, p.name)]
+    return [
+        f'Project "{name}" does not exist yet. {did_you_mean(name, known, "projects")}'
+        for name in sorted(projects.difference(known))
+    ]
 
 
 @operation("DELETE", "/keys/{key}", Role.OWNER, Scope.CHOSEN)

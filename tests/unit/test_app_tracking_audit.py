@@ -11,7 +11,7 @@ import pytest
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.lifecycle.audit import changes
-from tondo.app.operations.own_audit import own_entries
+from tondo.app.operations.project_audit import visible_entries
 from tondo.app.platform.compose import open_platform
 
 SCRIPT = """
@@ -97,4 +97,4 @@ def test_changes_are_recorded_with_their_outcome() -> None:
     (failure,) = changes(platform, "Access")
     assert (failure["outcome"], failure["subject"][-13:]) == ("failed", "log-parameter")
     for project, seen in (("shop", len(rows)), ("bank", 0)):
-        assert len(own_entries(platform, Identity("kim", {project: Role.VIEWER}), rows)) == seen
+        assert len(visible_entries(platform, Identity("kim", {project: Role.VIEWER}), rows)) == seen

@@ -8,7 +8,8 @@ from typing import Any
 
 from tondo.app import operations
 from tondo.app.surface.installation.calls import Calls
-from tondo.app.surface.results import Listing, Result
+from tondo.app.surface.output import note
+from tondo.app.surface.results import Listing, Result, has_notes
 
 _PAGE = 10_000
 """As many rows as an operation returns at most."""
@@ -104,7 +105,10 @@ class Resources(Calls):
     ) -> str:
         """Makes an API key, valid for a time such as ``90d``; its text is shown only once."""
         about = {"role": role, "projects": [*projects], "only": [*only], "for": length}
-        return str(self._do(operations.people.create_key, request={"name": name, **about})["key"])
+        created = Result(self._do(operations.people.create_key, request={"name": name, **about}))
+        for remark in created.get("remarks", ()) if has_notes.get() else ():
+            note(f"warning: {remark}")  # the command gets only the key
+        return str(created["key"])
 
     def revoke_key(self, name: str) -> None:
         """Revokes an API key, which takes effect within a second."""

@@ -17,7 +17,7 @@ _BY_ACTOR = ("Job/", f"{KEY}/", "Prompt/", "Work/")
 """Subjects that may not say which project they are in. Callers see their own such entries."""
 
 
-def own_entries(platform: Platform, who: Identity, entries: list[Data]) -> list[Data]:
+def visible_entries(platform: Platform, who: Identity, entries: list[Data]) -> list[Data]:
     """The entries about what the caller's projects had at the time.
 
     Entries about a project's keys are for its owners. Operators get all entries.
