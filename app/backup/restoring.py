@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import shutil
 import sqlite3
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -14,9 +15,10 @@ from typing import Any, cast
 import orjson
 
 from tondo.app.backup.copying import HOME, Record, backup_at, read_digests, read_record, stamp
+from tondo.app.backup.later_entries import EFFECTIVE, KEYS, UNDONE, Carried, carry_over
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.platform.change_record import PLATFORM, record_failure, recorded_changes
-from tondo.app.platform.changes import UNSUCCESSFUL
+from tondo.app.platform.changes import UNSUCCESSFUL, Change
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import TondoError
@@ -56,7 +58,7 @@ def restore(platform: Platform, place: Path, report: Report) -> Restored:
         part.mkdir(mode=0o700, parents=True)
         copy_checked(folder, part, report)
         _keep_keys(home, part)
-        lost = _later(platform, part) if home.exists() else []
+        lost = _later(platform, part, record) if home.exists() else []
         former = _exchanged(home, part, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"{home} was not restored: {error}", _HINT) from error
@@ -107,9 +109,9 @@ def copy_checked(folder: Path, part: Path, report: Report) -> None:
 
 def _keep_keys(home: Path, part: Path) -> None:
     """Takes the keys of the present home, because the backup has some that were revoked since."""
-    if not (home / "keys").exists():
-        return
     for name in ("keys", "llm/keys.json"):
+        if not (home / "keys").exists() and not (home / name).exists():
+            continue
         _remove(part / name)
         if (home / name).is_dir():
             shutil.copytree(home / name, part / name)
@@ -140,8 +142,8 @@ def _exchanged(home: Path, part: Path, now: int) -> Path | None:
     return former
 
 
-def _later(platform: Platform, copy: Path) -> list[Data]:
-    """Changes, rows, events and erasures that came after a copy of the home.
+def _later(platform: Platform, copy: Path, record: Record) -> list[Data]:
+    """Lists what came after a copy of the home, and adds it to the copy's audit log.
 
     Each has ``what``, ``name``, ``change`` and, if it is known, ``at``. A part that cannot be read
     is named as well.
@@ -160,7 +162,23 @@ def _later(platform: Platform, copy: Path) -> list[Data]:
             rows += part(platform, then)
         except (TondoError, sqlite3.Error, OSError, ValueError, LookupError) as error:
             rows.append(_row(name, "all", f"unknown, since they cannot be read: {error}"))
-    return rows
+    return [*rows, *_logged(carry_over(platform, then, has_servers=bool(record.elsewhere)))]
+
+
+def _logged(carried: Carried) -> Iterator[Data]:
+    """One row for each kind of change to a subject, with the time of the last one."""
+    groups = defaultdict[tuple[str, str, str], list[Change]](list)
+    for change in carried.changes:
+        is_lost = UNDONE not in change.reason  # or else an earlier restore has reported it
+        is_backup = (change.kind, change.name) == (PLATFORM, "backup")
+        if change.outcome in EFFECTIVE and is_lost and not is_backup:
+            groups[change.kind, change.name, change.action].append(change)
+    for (kind, name, action), changes in groups.items():
+        times = f", {len(changes):,} times" if len(changes) > 1 else ""
+        kept = " (kept)" if kind in KEYS else ""
+        yield _row(kind.lower() or "model", name, f"{action}{times}{kept}", changes[-1].at)
+    for log in carried.damaged:
+        yield _row("audit log", log, "damaged; some entries are only in the former home")
 
 
 def _row(what: str, name: str, change: str, at: int | None = None) -> Data:

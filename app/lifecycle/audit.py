@@ -61,7 +61,7 @@ def changes(platform: Platform, of: str = "", actor: str = "", since: str = "") 
         entries = with_trainers(catalog, cast(Audit, gallery).entries())
         events = catalog.events(since=first)
         outcomes = later_outcomes(events, catalog.list("Rule"))
-    decided = [of_event(e, outcomes.get(e.position, "")) for e in events if _is_decided(e)]
+    decided = [of_event(e, outcomes.get(e.position, "")) for e in events if is_decided(e)]
     attempts = map(of_change, joined(recorded_changes(platform)))
     rows = sorted([*decided, *map(of_entry, entries), *attempts], key=itemgetter(0))
     return [
@@ -95,7 +95,7 @@ def _subject(text: str) -> str:
         return text  # a model
 
 
-def _is_decided(event: Event) -> bool:
+def is_decided(event: Event) -> bool:
     """Whether somebody made the change; a run only goes on after it was created."""
     goes_on = event.kind == "Run" and event.action == "update"
     return event.action not in (PHASE, SEAL, MARK) and not goes_on
@@ -208,7 +208,7 @@ def latest(platform: Platform, limit: int, is_shown: Callable[[Data], bool]) -> 
             outcomes = later_outcomes(events, catalog.list("Rule"))
             changes = [
                 (*of_event(event, outcomes.get(event.position, "")), event.data.get("project", ""))
-                for event in filter(_is_decided, events)
+                for event in filter(is_decided, events)
             ]
             changes += [(*of_entry(entry), "") for entry in entries]
             changes += [(*of_change(change), "") for change in keys]

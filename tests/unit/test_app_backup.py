@@ -15,6 +15,7 @@ from tests.contracts.test_released_home import ANSWERS, check_holds
 from tests.released_home import unpacked
 from tests.unit.test_app_edges import up
 from tondo.app.platform.compose import open_platform
+from tondo.genai_gateway.records.chain import chained_line
 
 
 @pytest.fixture
@@ -173,3 +174,47 @@ def test_what_cannot_be_done_says_what_to_do(
     assert not home.cluster.exists()
     monkeypatch.setenv("TONDO_HOME", "nothing")
     assert "nothing to back up" in tondo("backup", "../backups").err
+
+
+def test_the_audit_log_survives_restores(shop: Path, tondo: Tondo) -> None:
+    """Going back and forth loses and repeats no entry, and marks exactly what is undone."""
+
+    def audit() -> list[tuple[str, str, str, bool]]:
+        assert {row["problem"] for row in tondo("audit", "verify", "-o", "json").data} == {""}
+        rows = tondo("audit", "-o", "json").data
+        rows = [row for row in rows if row["subject"] != "Platform/backup"]
+        return [(r["at"], r["subject"], r["action"], "undone" in r["reason"]) for r in rows]
+
+    tondo("keys", "create", "old")
+    tondo("backup", "../first")
+    early = audit()
+    tondo("keys", "revoke", "old")
+    tondo("models", "label", "shop.returned", "team=eta")
+    tondo("alerts", "silence", "Project/shop", "--for", "1h")
+    tondo("backup", "../second")
+    late = audit()
+    undone = [(*row[:3], row[1] != "Key/old") for row in late[len(early) :]]
+    assert len(undone) >= 3
+    lost = tondo("restore", "../first", "-o", "json").data
+    assert ("old", "revoke (kept)") in [(row["name"], row["change"]) for row in lost]
+    assert audit() == early + undone
+    tondo("restore", "../first")
+    assert audit() == early + undone
+    tondo("restore", "../second")
+    assert audit() == late
+
+
+def test_a_restore_does_not_launder_an_altered_entry(shop: Path, tondo: Tondo) -> None:
+    """It is reported and left out; the entries after it, and the gateway's, are kept."""
+    tondo("backup", "../backups")
+    tondo("keys", "create", "first")
+    tondo("keys", "create", "second")
+    home = open_platform().home
+    home.changes.write_text(home.changes.read_text().replace('"first"', '"forged"'))
+    requests = home.root / "llm/audit/replica.jsonl"
+    requests.parent.mkdir(parents=True, exist_ok=True)
+    requests.write_bytes(line := chained_line("0" * 64, {})[1])
+    assert "damaged" in tondo("restore", "../backups").out
+    keys = tondo("audit", "--of", "Key", "--since", "1h").out
+    assert ("forged" in keys, "second" in keys) == (False, True)
+    assert requests.read_bytes() == line

@@ -1,0 +1,155 @@
+"""Carries the audit log over a restore, because what was recorded after the backup did happen.
+
+The restored catalog and registry cannot hold their later entries, so these join the change log.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sqlite3
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from operator import attrgetter
+from pathlib import Path
+from typing import Any, cast
+
+import orjson
+
+from tondo.app.control.service import KEY
+from tondo.app.lifecycle.audit import is_decided
+from tondo.app.lifecycle.audit_rows import later_outcomes, of_entry, of_event, with_trainers
+from tondo.app.platform.change_record import PLATFORM, settle
+from tondo.app.platform.changes import ACCESS, DONE, INTERRUPTED, NOT_RECORDED, RUNNING, Change
+from tondo.app.platform.compose import Platform
+from tondo.app.times import written
+from tondo.features.errors import TondoError
+from tondo.genai_gateway.records.chain import chained_line, last_line, verify_audit
+from tondo.training.gallery import Audit
+
+KEYS = (KEY, "LlmKey")
+"""The kinds whose present state a restore keeps."""
+EFFECTIVE = (DONE, INTERRUPTED, NOT_RECORDED)
+"""The outcomes of attempts that have, or may have, changed something."""
+UNDONE = "undone by the restore at"
+_NOT_UNDONE = (*KEYS, ACCESS, "Job", PLATFORM, "Work")
+_UNREADABLE = (TondoError, sqlite3.Error, OSError, ValueError, LookupError, TypeError)
+_identity = attrgetter("at", "actor", "action", "kind", "name")
+"""What stays the same when an entry is carried over."""
+
+
+@dataclass(frozen=True, slots=True)
+class Carried:
+    """The entries that only the former change log had, and the logs that were left out in part."""
+
+    changes: list[Change]
+    damaged: list[str]
+
+
+def carry_over(home: Platform, backup: Platform, *, has_servers: bool) -> Carried:
+    """Adds the entries that only ``home`` has to the logs of ``backup``, a copy of a backup.
+
+    Damaged entries are left out: a new hash would make them look genuine. Raises OSError.
+    """
+    with suppress(*_UNREADABLE):
+        settle(home, is_final=True)
+    logged, is_whole = _read_log(home.home.changes)
+    known = Counter(map(_identity, _read_log(backup.home.changes)[0]))
+    decided = list[Change]()
+    for read in (_catalog_entries, _registry_entries):
+        with suppress(*_UNREADABLE):  # the report of the restore names what cannot be read
+            known.update(map(_identity, read(backup)))
+            decided += read(home)
+    later = list(_without(logged, known))
+    note = f"{UNDONE} {written(home.clock.now())}{', except on servers' if has_servers else ''}"
+    entries = sorted([*later, *_without(decided, known)], key=attrgetter("at"))
+    _append(backup.home.changes, [_marked(each, note) for each in entries])
+    damaged = [] if is_whole else [home.home.changes.name]
+    return Carried(later, [*damaged, *_copy_gateway_logs(home, backup)])
+
+
+def _without(changes: Iterable[Change], known: Counter[Any]) -> Iterator[Change]:
+    """Compares entries, not positions: after an earlier restore the two logs have diverged."""
+    for change in changes:
+        if known[_identity(change)]:
+            known[_identity(change)] -= 1
+        else:
+            yield change
+
+
+def _marked(change: Change, note: str) -> Change:
+    if change.kind in _NOT_UNDONE or change.outcome not in EFFECTIVE or UNDONE in change.reason:
+        return change
+    return replace(change, reason="; ".join(filter(None, (change.reason, note))))
+
+
+def _read_log(path: Path) -> tuple[list[Change], bool]:
+    """The entries whose hash follows from the line before, and whether all of them do."""
+    changes, is_whole, before = list[Change](), True, "0" * 64
+    try:
+        lines = path.read_bytes().split(b"\n")[:-1]  # a crash may have left half a line
+    except OSError as error:
+        return [], isinstance(error, FileNotFoundError | NotADirectoryError)
+    for line in lines:
+        try:
+            data = orjson.loads(line)
+            expected, before = chained_line(before, data["record"])[0], data["hash"]
+            if expected == before:
+                changes.append(Change(**data["record"]))
+                continue
+        except (ValueError, LookupError, TypeError):
+            pass
+        is_whole = False
+    return changes, is_whole
+
+
+def _catalog_entries(platform: Platform) -> list[Change]:
+    with platform.catalog() as catalog:
+        events = catalog.events()
+        outcomes = later_outcomes(events, catalog.list("Rule"))
+    return [_change(*of_event(e, outcomes.get(e.position, ""))) for e in events if is_decided(e)]
+
+
+def _registry_entries(platform: Platform) -> list[Change]:
+    with platform.gallery() as gallery:
+        entries = list(cast(Audit, gallery).entries())
+    # Only the actor comes from the catalog, which may be what is damaged.
+    with suppress(*_UNREADABLE), platform.catalog() as catalog:
+        entries = with_trainers(catalog, entries)
+    return [_change(*of_entry(entry)) for entry in entries]
+
+
+def _change(at: int, row: Mapping[str, Any]) -> Change:
+    kind, _, name = row["subject"].partition("/") if "/" in row["subject"] else ("", "", "")
+    outcome = INTERRUPTED if row["outcome"] == RUNNING else row["outcome"]
+    change = Change(at, row["actor"], row["action"], kind, name or row["subject"], row["what"])
+    return replace(change, outcome=outcome, reason=row["reason"]).cleaned()
+
+
+def _append(path: Path, changes: list[Change]) -> None:
+    if not changes:
+        return
+    path.parent.mkdir(exist_ok=True)
+    with open(os.open(path, os.O_RDWR | os.O_CREAT, 0o600), "r+b") as file:
+        latest, end = last_line(file.fileno())
+        file.truncate(end)
+        file.seek(end)
+        for change in changes:
+            latest, line = chained_line(latest, asdict(change))
+            file.write(line)
+        file.flush()
+        os.fsync(file.fileno())
+
+
+def _copy_gateway_logs(home: Platform, backup: Platform) -> Iterator[str]:
+    """Copies each log that continues the backup's, and yields the names of the damaged ones."""
+    for path in sorted(home.home.gateway.parent.glob("audit/*.jsonl")):
+        copy = backup.home.root / path.relative_to(home.home.root)
+        verdict = verify_audit(path)
+        if not verdict.whole:
+            yield f"llm/{path.name}"
+        elif not copy.exists() or verdict.records > verify_audit(copy).records:
+            copy.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+            shutil.copy2(path, copy)
