@@ -81,6 +81,13 @@ def without_prefix(project: str, name: str) -> str:
     return re.sub(rf"(^|\.){prefix_for(project)}(__\d+)?\.", r"\1", name, count=1)
 
 
+def candidates(project: str, name: str) -> Iterator[str]:
+    """The stored names that a project can get for ``name``, the best first; there is no end."""
+    yield from (name, full_name(project, name))
+    # Another project took the prefixed name before this one existed, or has the same prefix.
+    yield from (_prefixed(f"{prefix_for(project)}__{n}", name) for n in count(2))
+
+
 def _prefixed(prefix: str, name: str) -> str:
     head, _, last = name.rpartition(".") if name.startswith("lake.") else ("", "", name)
     return ".".join(filter(None, (head, prefix, last)))
@@ -111,12 +118,8 @@ class NameAllocator:
         """``name`` if it is free, and otherwise that name with the project's prefix."""
         if not project:
             return name
-        for candidate in (name, full_name(project, name)):
-            if self._is_free(project, space, candidate, kind):
-                return candidate
-        # Another project took the prefixed name before this one existed, or has the same prefix.
-        numbered = (_prefixed(f"{prefix_for(project)}__{n}", name) for n in count(2))
-        return next(each for each in numbered if self._is_free(project, space, each, kind))
+        names = candidates(project, name)
+        return next(each for each in names if self._is_free(project, space, each, kind))
 
     def _is_free(self, project: str, space: str, name: str, kind: str) -> bool:
         prefix = prefix_of(name)

@@ -13,10 +13,10 @@ import pyarrow.parquet as pq
 
 from tondo.app.control.names import TABLE
 from tondo.app.errors import BadInput, Conflict
-from tondo.app.platform.change_record import on_record
+from tondo.app.platform.change_record import failure_on_record, on_record
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import TABLE_PROJECT
-from tondo.app.platform.table_owners import check_predictions_table
+from tondo.app.platform.table_owners import batch_table, predictions_table
 from tondo.app.store.large_work import join_with, runner_for
 from tondo.app.store.load_lock import load_lock
 from tondo.app.store.origins import Origin, marked_origins, origin_mark
@@ -32,6 +32,7 @@ from tondo.features.offline.outputs import (
 )
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
+from tondo.features.sources import Source
 from tondo.features.storage import open_storage
 from tondo.serving.batch import ADDED, BatchModel, check_columns, predict_file
 from tondo.training.gallery import ModelVersion, check_whole
@@ -60,20 +61,25 @@ def predict_rows(
 
     ``spine`` and ``out`` are files or tables of the lake; ``format`` says how the file is written.
     ``part`` is the side of two towers to take the vectors of. Tables are those of ``project``,
-    by default the model's. Raises BadInput or NotFound, and Conflict if the table belongs to
-    another project, already has the predictions of this run, or the quota has no room for them;
-    then nothing is written.
+    by default the model's. A name that another project has gets a prefix. Raises BadInput or
+    NotFound, and Conflict if the table is reserved, already has the predictions of this run, or the
+    quota has no room for them; then nothing is written.
     """
     if _is_table(spine):
+        reader = _writing_project(platform, project, version.family)
         spine = _stored_name(platform, project, spine)
+        spine = batch_table(platform, reader, spine) or spine
     write = partial(_write_predictions, platform, version, spine, time_column, run, advance)
     if not _is_table(out):
         return write(format, part, out, project)
     project = _writing_project(platform, project, version.family)
-    out = _stored_name(platform, project, out)
-    with on_record(platform, "", version.name, "predict", f"out={out}, run={run}"):
-        check_predictions_table(platform, project, out)
-        return write(format, part, out, project)
+    with failure_on_record(platform, "", version.name, "predict", f"out={out}, run={run}"):
+        table = predictions_table(platform, project, _stored_name(platform, project, out))
+    with on_record(platform, "", version.name, "predict", f"out={table}, run={run}"):
+        done = write(format, part, table, project)
+    if table != out:
+        done["remarks"].append(f"In project {project}, {out} is stored as {table}.")
+    return done
 
 
 def _writing_project(platform: Platform, project: str, family: str) -> str:
@@ -130,6 +136,7 @@ def _write_predictions(
         count = _predict(platform, model, joined, target, advance)
         if is_table:
             predictions = pq.read_table(target)
+            _check_readable(platform, out, predictions)
             marks = {TABLE_PROJECT: project, **_origin_marks(lake, spine, out, version.family)}
             with load_lock(quota := StorageQuota.of(platform, project)):
                 quota.check_tables([predictions])
@@ -145,6 +152,26 @@ def _write_predictions(
         "snapshots": dict(report.snapshots),
         "remarks": list(remarks.texts()),
     }
+
+
+def _check_readable(platform: Platform, table: str, predictions: pa.Table) -> None:
+    """Raises BadInput if a source on the table could not place some of the rows in time."""
+    with platform.catalog() as catalog:
+        resources = catalog.resources("Source")
+    sources = (each.definition for each in resources if each.spec["definition"]["table"] == table)
+    for source in (each for each in sources if isinstance(each, Source)):
+        for name in (source.event_time, source.available_at):
+            column = predictions[name] if name in predictions.column_names else None
+            missing = len(predictions)
+            if column is not None and pa.types.is_timestamp(column.type):
+                missing = column.null_count
+            if missing:
+                raise BadInput(
+                    f"{table} is the table of source {source.name}, which needs a time in "
+                    f"{name!r}; {missing:,} of {len(predictions):,} rows have none",
+                    "Choose another table with --out, or write to a file and load it with "
+                    f"tondo features ingest {source.name} FILE, which checks the rows.",
+                )
 
 
 def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:

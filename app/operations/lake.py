@@ -16,6 +16,7 @@ from tondo.app.operations.permissions import Data, of_caller
 from tondo.app.operations.project_data import table_filter, visible_set, visible_sets
 from tondo.app.operations.subjects import SLASH
 from tondo.app.platform.compose import Platform
+from tondo.app.platform.table_owners import batch_table
 from tondo.app.store import lake, retrieval
 from tondo.app.store.published_tables import PublishedTables
 
@@ -41,6 +42,7 @@ def list_tables(platform: Platform, who: Identity) -> list[Data]:
 def table_history(platform: Platform, who: Identity, table: str) -> list[Data]:
     """The snapshots of a table, the newest first."""
     caller, table = of_caller(platform, who), table.replace(SLASH, "/")
+    table = batch_table(platform, caller.project, table) or table
     if who.may(Role.VIEWER, EVERYWHERE):
         return lake.history(platform, caller.called(TABLE, table))
     with suppress(BadInput, NotFound):  # their messages can name other projects' tables

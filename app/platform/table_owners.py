@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 
 from tondo.app.control.chains import homes_of_logs
-from tondo.app.control.namespaces import prefix_for, prefix_of
+from tondo.app.control.namespaces import candidates, prefix_for, prefix_of, without_prefix
 from tondo.app.control.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform
@@ -59,16 +59,25 @@ def check_new_tables(platform: Platform, resources: Sequence[Resource]) -> None:
             )
 
 
-def check_predictions_table(platform: Platform, project: str, table: str) -> None:
-    """Raises Conflict unless a project may write batch predictions to the table."""
+def predictions_table(platform: Platform, project: str, name: str) -> str:
+    """The table for a project's batch predictions: ``name``, with a prefix if another has that.
+
+    Raises Conflict for the project's own dead letters and prediction logs.
+    """
     owners = _Owners(platform)
-    hint = "Choose a new table, or the table of one of this project's sources."
+    table = owners.batch_table(project, name) or next(
+        each for each in candidates(project, name) if not _excludes(owners.of_any(each), project)
+    )
     if owners.of_derived(table):
         content = "dead letters" if table.endswith(DEAD_LETTERS) else "a prediction log"
+        hint = "Choose a new table, or the table of one of this project's sources."
         raise Conflict(f"{table} is reserved for {content}", hint)
-    if _excludes(projects := owners.of_rows(table) or owners.of_prefix(table), project):
-        names = " and ".join(sorted(projects))
-        raise Conflict(f"{table} belongs to project {names}, not to {project}", hint)
+    return table
+
+
+def batch_table(platform: Platform, project: str, name: str) -> str | None:
+    """The table with the batch predictions that a project wrote to ``name``, if there is one."""
+    return _Owners(platform).batch_table(project, name) if project and platform.has_lake else None
 
 
 def _excludes(owners: set[str], project: str) -> bool:
@@ -113,6 +122,15 @@ class _Owners:
     def of_rows(self, table: str) -> set[str]:
         """The projects that chose this name for a table of their own."""
         return self.of_sources(table) or self.of_batches(table)
+
+    def of_any(self, table: str) -> set[str]:
+        """The projects that have the table, or else its name."""
+        return self.of_derived(table) or self.of_rows(table) or self.of_prefix(table)
+
+    def batch_table(self, project: str, name: str) -> str | None:
+        """The table that the project calls ``name``, among those with its batch predictions."""
+        tables = (each for each in self._tables if name in (each, without_prefix(project, each)))
+        return next((t for t in sorted(tables, key=len) if project in self.of_rows(t)), None)
 
     def of_derived(self, table: str) -> set[str]:
         """The projects whose dead letters or logged predictions go to the table."""

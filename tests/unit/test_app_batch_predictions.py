@@ -21,6 +21,7 @@ from tondo.app.lifecycle.replica import Loader
 from tondo.app.models.batch_predictions import predict_rows
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
+from tondo.app.platform.table_owners import batch_table
 from tondo.app.store.online import materialize
 from tondo.features import Source
 from tondo.features.durations import HOUR, MINUTE
@@ -165,14 +166,36 @@ def test_predictions_go_only_to_tables_of_their_project(
     with platform.catalog_writer("a test") as catalog:
         catalog.write([Put(each, 0) for each in resources])
     predicted(platform, version, "lake.asked", "lake.batch", "bob")
-    before = platform.tables()
-    refused = ["lake.loans", "lake.loans_dead_letters", "lake.batch", "lake.bob.new"]
-    for table in (*refused, table_name(FAMILY)):
-        for project in ("shop", ""):
-            with pytest.raises(Conflict, match=r"belongs to project bob|is reserved"):
-                predicted(platform, version, "lake.asked", table, project)
-    assert platform.tables() == before
-    done = predicted(platform, version, "lake.asked", "lake.scores", "shop")
-    assert platform.lake().describe(done["out"]).spec.name == "lake.shop.scores"
+    lake = platform.lake()
+    for table in ("lake.loans_dead_letters", table_name(FAMILY)):
+        with pytest.raises(Conflict, match="is reserved"):
+            predicted(platform, version, "lake.asked", table, "bob" if "loans" in table else "")
+    for name in ("loans", "batch", "scores", "bob.new"):
+        done = predicted(platform, version, "lake.asked", f"lake.{name}", "shop")
+        assert done["out"] == ("lake.bob.shop.new" if "." in name else f"lake.shop.{name}")
+        assert done["remarks"] == [f"In project shop, lake.{name} is stored as {done['out']}."]
+    with pytest.raises(Conflict, match=r"lake\.shop\.batch has the predictions"):
+        predicted(platform, version, "lake.asked", "lake.batch")
+    assert lake.describe("lake.batch").rows == 5
+    assert batch_table(platform, "shop", "lake.batch") == "lake.shop.batch"
     entries = [each for each in changes(platform) if each["action"].startswith("predict")]
-    assert [each["outcome"] for each in entries] == ["done", *["failed"] * 10, "done"]
+    outcomes = ["done", "failed", "failed", *["done"] * 4, "failed"]
+    assert [each["outcome"] for each in entries] == outcomes
+
+
+@pytest.mark.parametrize("version", [CLASSES], indirect=True)
+@pytest.mark.parametrize("field", ["event_time", "available_at"])
+def test_a_source_gets_no_predictions_without_its_times(
+    platform: Platform, version: ModelVersion, field: str
+) -> None:
+    """The column may be missing, have nulls, or have another type."""
+    gaps = times([Q] * 5).take(pa.array([0, 1, None, 3, 4]))
+    create_table(platform.lake(), "lake.asked", spine().append_column("gaps", gaps))
+    for column, missing in {"absent": 5, "gaps": 1, "dest": 5}.items():
+        about = {"event_time": "event_time", field: column}
+        source = of_definition(Source(column, table=f"lake.{column}", **about))
+        with platform.catalog_writer("a test") as catalog:
+            catalog.write([Put(source, 0)])
+        with pytest.raises(BadInput, match=f"'{column}'; {missing} of 5 rows have none"):
+            predicted(platform, version, "lake.asked", f"lake.{column}")
+        assert f"lake.{column}" not in platform.tables()
