@@ -70,7 +70,8 @@ def mail_server(
 ) -> Iterator[int]:
     """The port of a server that keeps the mails that it accepts, and all commands.
 
-    With ``tls`` it encrypts from the start, or after ``starttls``. It knows no user named nobody.
+    With ``tls`` it encrypts from the start, or after ``starttls``. It knows no user named nobody,
+    and always asks to try the user busy later.
     """
 
     class Handler(StreamRequestHandler):
@@ -101,6 +102,7 @@ def mail_server(
                 b"STAR": b"220 go on\r\n",
             }
             default_reply = b"550 no such user\r\n" if b"<nobody@" in line else b"250 yes\r\n"
+            default_reply = b"450 try later\r\n" if b"<busy@" in line else default_reply
             self.wfile.write(replies.get(command, default_reply))
             if command == b"STAR":
                 self.encrypt()

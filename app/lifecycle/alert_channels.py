@@ -39,6 +39,10 @@ class Rejected(DeliveryError):
     """A receiver will never accept this alert in full, so it is not sent again."""
 
 
+class PartlyDelivered(DeliveryError):
+    """Some recipients have the alert, and the others may accept it later."""
+
+
 def parameters(url: SplitResult) -> Mapping[str, list[str]]:
     """The query of an address. A plus sign stays one, as in ``oncall+ml@example.com``."""
     values = defaultdict[str, list[str]](list)
@@ -125,7 +129,8 @@ def to_mailbox(url: SplitResult, alert: AlertData) -> None:
     if refused:
         # The other recipients have the mail, and would get it again with every retry.
         is_final = all(code >= 500 for code, _ in refused.values())
-        raise (Rejected if is_final else DeliveryError)(f"the server refused {', '.join(refused)}")
+        error = Rejected if is_final else PartlyDelivered
+        raise error(f"the server refused {', '.join(refused)}")
 
 
 def _mail(people: Mapping[str, list[str]], alert: AlertData) -> EmailMessage:

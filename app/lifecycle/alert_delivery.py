@@ -11,7 +11,7 @@ from typing import Any
 from tondo.app.control.alert_book import AlertBook, Noted, Silence
 from tondo.app.control.outbox import Message, Outbox
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.lifecycle.alert_channels import Rejected
+from tondo.app.lifecycle.alert_channels import PartlyDelivered, Rejected
 from tondo.app.lifecycle.alert_receivers import (
     UNREADABLE,
     Receiver,
@@ -26,6 +26,8 @@ from tondo.features.durations import DAY, MINUTE
 
 _log = logging.getLogger("tondo.control")
 _REPEAT_EVERY = MINUTE
+_PARTIAL_RETRIES = 5
+"""Five minutes, enough for greylisting. Meanwhile the other recipients get no later message."""
 
 
 class Delivery:
@@ -101,6 +103,8 @@ class Delivery:
             receiver.send(message.data)
         except Exception as error:
             problem, retry = describe_failure(receiver, error), not isinstance(error, Rejected)
+            if isinstance(error, PartlyDelivered):
+                retry = message.tries < _PARTIAL_RETRIES
             _log.warning("an alert for %s was not delivered: %s", message.data["resource"], problem)
         self._outbox.record(message, problem, self._clock.now(), retry=retry)
 
@@ -192,6 +196,7 @@ def send_test(platform: Platform) -> None:
         "since": written(now),
     }
     ended = {**test, "ended": written(now)}
-    results = (problem_of(each, test) or problem_of(each, ended) for each in receivers)
-    if problems := [problem for problem in results if problem]:
+    # The end follows a failure too: some recipients may have the alert, or the reply was lost.
+    results = [(problem_of(each, test), problem_of(each, ended)) for each in receivers]
+    if problems := [first or second for first, second in results if first or second]:
         raise Unavailable(f"not accepted by {'; '.join(problems)}", "Check the settings of alerts.")

@@ -43,4 +43,4 @@ def silence(
 def test() -> None:
     """Send a test alert to all receivers."""
     here().test_alerts()
-    say("the webhook has accepted a test alert")
+    say("every receiver has accepted a test alert and its end")

@@ -20,7 +20,7 @@ from tests.installation import assert_eventually
 from tests.loopback import answering, mail_server
 from tondo.app.control.alert_book import AlertBook, Silence
 from tondo.app.control.alerts import Alert
-from tondo.app.errors import SettingsError
+from tondo.app.errors import SettingsError, Unavailable
 from tondo.app.lifecycle.alert_delivery import Delivery, delivery_states, send_test
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
@@ -310,3 +310,18 @@ def test_mail_keeps_plus_signs_line_breaks_and_accents(on_call):
     assert mail["Date"]
     assert mail["Message-ID"]
     assert on_call.states() == ["rejected: mail 127.0.0.1: the server refused nobody@example.com"]
+
+
+@pytest.mark.parametrize("refused", ["nobody", "busy"])
+def test_a_refused_recipient_does_not_keep_the_end_from_the_others(on_call, refused):
+    """This holds for tests and real alerts, and for permanent and temporary refusals."""
+    mails = []
+    with mail_server(mails) as port:
+        on_call.list_receivers(f"mail+smtp://127.0.0.1:{port}?{PEOPLE}&to={refused}@example.com")
+        with pytest.raises(Unavailable, match=f"refused {refused}@"):
+            send_test(on_call.platform)
+        assert ["Ended:" in mail["Subject"] for mail in mails] == [False, True]
+        on_call.step(DRIFT)
+        for _ in range(8):
+            on_call.step(after=HOUR)
+    assert mails[-1]["Subject"] == "Ended: Monitor/watch: amount drifted"
