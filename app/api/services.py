@@ -13,7 +13,7 @@ from tondo.app.platform.compose import Platform
 from tondo.app.platform.services import GATEWAY, Service, set_started, started_services
 
 _RESUME_TIMEOUT_S = 300.0
-"""``tondo up`` must return even if the cluster has no room for the gateway."""
+"""``tondo up`` must return even if the cluster has no room for a service."""
 
 
 def start_service(platform: Platform, service: Service) -> Cluster:
@@ -95,6 +95,6 @@ def _deploy(
     from tondo.app.api.tracking.on_ray import deploy
 
     try:
-        deploy(cluster.home)
+        deploy(cluster.home, timeout_s)
     except RuntimeError as error:
         raise Unavailable(f"the MLflow server did not start: {error}", "Run: tondo logs") from error

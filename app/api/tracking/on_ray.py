@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import math
+import time
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from ray import serve
 
@@ -16,9 +20,10 @@ from tondo.app.backup.standby import at_home
 from tondo.app.platform.home import Home
 from tondo.app.platform.other_nodes import beside
 from tondo.app.platform.services import MLFLOW
-from tondo.features.ray_internals import listen_on_own_address
+from tondo.features.ray_internals import await_proxies, listen_on_own_address, serve_applications
 
 APP = MLFLOW.application
+_POLL_S = 0.1
 
 
 class TrackingReplica:
@@ -36,8 +41,11 @@ class TrackingReplica:
         return self._app
 
 
-def deploy(home: str) -> None:
-    """Deploys the server or replaces it, and waits until it answers. Raises RuntimeError."""
+def deploy(home: str, timeout_s: float = math.inf) -> None:
+    """Deploys the server or replaces it, and waits until it answers.
+
+    Raises RuntimeError if it fails, or does not start within ``timeout_s``.
+    """
     deployment = serve.deployment(
         name="Tracking",
         num_replicas=1,
@@ -46,7 +54,23 @@ def deploy(home: str) -> None:
         graceful_shutdown_timeout_s=2,
         logging_config={"enable_access_log": False, "log_level": "WARNING"},
     )(serve.ingress()(TrackingReplica))
-    serve.run_many([serve.RunTarget(deployment.bind(home), APP, PREFIX)])
+    target = serve.RunTarget(deployment.bind(home), APP, PREFIX)
+    serve.run_many([target], wait_for_applications_running=math.isinf(timeout_s))
+    if math.isfinite(timeout_s):  # Serve's own wait has no timeout
+        await_running(lambda: serve_applications().get(APP, {}), timeout_s)
+        await_proxies()
+
+
+def await_running(application: Callable[[], Mapping[str, Any]], timeout_s: float) -> None:
+    """Polls Serve's details of an application until it runs. Raises RuntimeError."""
+    deadline = time.monotonic() + timeout_s
+    while (details := application()).get("status") != "RUNNING":
+        if details.get("status") == "DEPLOY_FAILED":
+            messages = [each["message"] for each in details["deployments"].values()]
+            raise RuntimeError(" ".join(messages) or details["message"])
+        if time.monotonic() >= deadline:
+            raise RuntimeError(f"it is not running after {timeout_s:g} s")
+        time.sleep(_POLL_S)
 
 
 def undeploy() -> None:
