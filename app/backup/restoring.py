@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import shutil
 import sqlite3
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -15,10 +14,9 @@ from typing import Any, cast
 import orjson
 
 from tondo.app.backup.copying import HOME, Record, backup_at, read_digests, read_record, stamp
-from tondo.app.backup.later_entries import EFFECTIVE, KEYS, UNDONE, Carried, carry_over
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.platform.change_record import PLATFORM, record_failure, recorded_changes
-from tondo.app.platform.changes import UNSUCCESSFUL, Change
+from tondo.app.platform.changes import UNSUCCESSFUL
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import TondoError
@@ -27,6 +25,8 @@ from tondo.training.gallery.port import Audit
 
 Data = dict[str, Any]
 Report = Callable[[str, int, int], None]
+CarryOver = Callable[[Platform, Platform, Record], Sequence[Data]]
+"""Adds the later entries of a home's audit log to the copy of a backup, and summarizes them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class Restored:
     lost: Sequence[Mapping[str, Any]]
 
 
-def restore(platform: Platform, place: Path, report: Report) -> Restored:
+def restore(platform: Platform, place: Path, report: Report, carry_over: CarryOver) -> Restored:
     """Replaces the home by a backup, or by the latest one in a folder of backups.
 
     The present home is renamed. Raises Conflict while the platform runs, and DamagedData for a
@@ -58,7 +58,7 @@ def restore(platform: Platform, place: Path, report: Report) -> Restored:
         part.mkdir(mode=0o700, parents=True)
         copy_checked(folder, part, report)
         _keep_keys(home, part)
-        lost = _later(platform, part, record) if home.exists() else []
+        lost = _later(platform, part, record, carry_over) if home.exists() else []
         former = _exchanged(home, part, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"{home} was not restored: {error}", _HINT) from error
@@ -142,7 +142,7 @@ def _exchanged(home: Path, part: Path, now: int) -> Path | None:
     return former
 
 
-def _later(platform: Platform, copy: Path, record: Record) -> list[Data]:
+def _later(platform: Platform, copy: Path, record: Record, carry_over: CarryOver) -> list[Data]:
     """Lists what came after a copy of the home, and adds it to the copy's audit log.
 
     Each has ``what``, ``name``, ``change`` and, if it is known, ``at``. A part that cannot be read
@@ -161,47 +161,32 @@ def _later(platform: Platform, copy: Path, record: Record) -> list[Data]:
         try:
             rows += part(platform, then)
         except (TondoError, sqlite3.Error, OSError, ValueError, LookupError) as error:
-            rows.append(_row(name, "all", f"unknown, since they cannot be read: {error}"))
-    return [*rows, *_logged(carry_over(platform, then, has_servers=bool(record.elsewhere)))]
+            rows.append(report_row(name, "all", f"unknown, since they cannot be read: {error}"))
+    return [*rows, *carry_over(platform, then, record)]
 
 
-def _logged(carried: Carried) -> Iterator[Data]:
-    """One row for each kind of change to a subject, with the time of the last one."""
-    groups = defaultdict[tuple[str, str, str], list[Change]](list)
-    for change in carried.changes:
-        is_lost = UNDONE not in change.reason  # or else an earlier restore has reported it
-        is_backup = (change.kind, change.name) == (PLATFORM, "backup")
-        if change.outcome in EFFECTIVE and is_lost and not is_backup:
-            groups[change.kind, change.name, change.action].append(change)
-    for (kind, name, action), changes in groups.items():
-        times = f", {len(changes):,} times" if len(changes) > 1 else ""
-        kept = " (kept)" if kind in KEYS else ""
-        yield _row(kind.lower() or "model", name, f"{action}{times}{kept}", changes[-1].at)
-    for log in carried.damaged:
-        yield _row("audit log", log, "damaged; some entries are only in the former home")
-
-
-def _row(what: str, name: str, change: str, at: int | None = None) -> Data:
+def report_row(what: str, name: str, change: str, at: int | None = None) -> Data:
+    """A row of ``Restored.lost``; ``at`` is in UTC µs."""
     return {"what": what, "name": name, "change": change, "at": written(at) if at else None}
 
 
 def _resources(now: Platform, then: Platform) -> Iterator[Data]:
     with now.catalog() as catalog, then.catalog() as former:
         for event in catalog.events(after=former.position()):
-            yield _row("resource", f"{event.kind}/{event.name}", event.action, event.at)
+            yield report_row("resource", f"{event.kind}/{event.name}", event.action, event.at)
 
 
 def _registry(now: Platform, then: Platform) -> Iterator[Data]:
     with now.gallery() as gallery, then.gallery() as former:
         for entry in cast(Audit, gallery).entries(after=cast(Audit, former).position()):
-            yield _row("model", entry.subject, entry.action, entry.at)
+            yield report_row("model", entry.subject, entry.action, entry.at)
 
 
 def _rows(now: Platform, then: Platform) -> Iterator[Data]:
     former = _row_counts(then.home.lake)
     for name, rows in _row_counts(now.home.lake).items():
         if rows != former.get(name, 0):
-            yield _row("table", name, f"{rows - former.get(name, 0):+,} rows")
+            yield report_row("table", name, f"{rows - former.get(name, 0):+,} rows")
 
 
 def _row_counts(lake: Path) -> Mapping[str, int]:
@@ -225,7 +210,7 @@ def _events(now: Platform, then: Platform) -> Iterator[Data]:
         name = stream.parent.name
         new = _end(now, name) - _end(then, name)
         if new:
-            yield _row("stream", name, f"{new:+,} events")
+            yield report_row("stream", name, f"{new:+,} events")
 
 
 def _end(platform: Platform, stream: str) -> int:
@@ -242,4 +227,4 @@ def _erasures(now: Platform, then: Platform) -> Iterator[Data]:
     former = {path.name for path in then.home.erasures.glob("*")}
     for path in sorted(now.home.erasures.glob("*.json")):
         if path.name not in former:
-            yield _row("erasure", path.stem, "must be done again: tondo features erase")
+            yield report_row("erasure", path.stem, "must be done again: tondo features erase")

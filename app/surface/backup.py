@@ -67,6 +67,7 @@ def restore(
     from tondo.app.backup.restoring import backup_places, failed_restore_on_record
     from tondo.app.backup.restoring import restore as bring_back
     from tondo.app.backup.stored import fetched, is_stored, on_disk
+    from tondo.app.lifecycle.restored_audit import carry_over
     from tondo.app.platform.change_record import PLATFORM, put_on_record
 
     with progress("restore", in_logs=True) as advance, ExitStack() as held:
@@ -77,7 +78,7 @@ def restore(
         known: list[str] = []
         with suppress(OSError, ValueError, LookupError, TypeError):  # the home may be damaged
             known = backup_places(platform())
-        done = bring_back(platform(), folder, advance)
+        done = bring_back(platform(), folder, advance, carry_over)
     put_on_record(platform(), PLATFORM, "backup", "restore", _recorded_place(place))
     # The restored audit log does not know later backups, which erasures must still find.
     for later in sorted({*known} - {*backup_places(platform())}):

@@ -8,16 +8,18 @@ from __future__ import annotations
 import os
 import shutil
 import sqlite3
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, replace
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, cast
 
 import orjson
 
+from tondo.app.backup.copying import Record
+from tondo.app.backup.restoring import Data, report_row
 from tondo.app.control.service import KEY
 from tondo.app.lifecycle.audit import is_decided
 from tondo.app.lifecycle.audit_rows import later_outcomes, of_entry, of_event, with_trainers
@@ -29,29 +31,22 @@ from tondo.features.errors import TondoError
 from tondo.genai_gateway.records.chain import chained_line, last_line, verify_audit
 from tondo.training.gallery import Audit
 
-KEYS = (KEY, "LlmKey")
+_KEYS = (KEY, "LlmKey")
 """The kinds whose present state a restore keeps."""
-EFFECTIVE = (DONE, INTERRUPTED, NOT_RECORDED)
+_EFFECTIVE = (DONE, INTERRUPTED, NOT_RECORDED)
 """The outcomes of attempts that have, or may have, changed something."""
-UNDONE = "undone by the restore at"
-_NOT_UNDONE = (*KEYS, ACCESS, "Job", PLATFORM, "Work")
+_UNDONE = "undone by the restore at"
+_NOT_UNDONE = (*_KEYS, ACCESS, "Job", PLATFORM, "Work")
 _UNREADABLE = (TondoError, sqlite3.Error, OSError, ValueError, LookupError, TypeError)
 _identity = attrgetter("at", "actor", "action", "kind", "name")
 """What stays the same when an entry is carried over."""
 
 
-@dataclass(frozen=True, slots=True)
-class Carried:
-    """The entries that only the former change log had, and the logs that were left out in part."""
-
-    changes: list[Change]
-    damaged: list[str]
-
-
-def carry_over(home: Platform, backup: Platform, *, has_servers: bool) -> Carried:
+def carry_over(home: Platform, backup: Platform, record: Record) -> list[Data]:
     """Adds the entries that only ``home`` has to the logs of ``backup``, a copy of a backup.
 
-    Damaged entries are left out: a new hash would make them look genuine. Raises OSError.
+    Returns rows for the report of the restore. Damaged entries are left out: a new hash would make
+    them look genuine. Raises OSError.
     """
     with suppress(*_UNREADABLE):
         settle(home, is_final=True)
@@ -63,11 +58,30 @@ def carry_over(home: Platform, backup: Platform, *, has_servers: bool) -> Carrie
             known.update(map(_identity, read(backup)))
             decided += read(home)
     later = list(_without(logged, known))
-    note = f"{UNDONE} {written(home.clock.now())}{', except on servers' if has_servers else ''}"
+    note = (
+        f"{_UNDONE} {written(home.clock.now())}{', except on servers' if record.elsewhere else ''}"
+    )
     entries = sorted([*later, *_without(decided, known)], key=attrgetter("at"))
     _append(backup.home.changes, [_marked(each, note) for each in entries])
     damaged = [] if is_whole else [home.home.changes.name]
-    return Carried(later, [*damaged, *_copy_gateway_logs(home, backup)])
+    damaged += _copy_gateway_logs(home, backup)
+    return list(_summary(later, damaged))
+
+
+def _summary(later: list[Change], damaged: list[str]) -> Iterator[Data]:
+    """One row for each kind of change to a subject, with the time of the last one."""
+    groups = defaultdict[tuple[str, str, str], list[Change]](list)
+    for change in later:
+        is_lost = _UNDONE not in change.reason  # or else an earlier restore has reported it
+        is_backup = (change.kind, change.name) == (PLATFORM, "backup")
+        if change.outcome in _EFFECTIVE and is_lost and not is_backup:
+            groups[change.kind, change.name, change.action].append(change)
+    for (kind, name, action), changes in groups.items():
+        times = f", {len(changes):,} times" if len(changes) > 1 else ""
+        kept = " (kept)" if kind in _KEYS else ""
+        yield report_row(kind.lower() or "model", name, f"{action}{times}{kept}", changes[-1].at)
+    for log in damaged:
+        yield report_row("audit log", log, "damaged; some entries are only in the former home")
 
 
 def _without(changes: Iterable[Change], known: Counter[Any]) -> Iterator[Change]:
@@ -80,7 +94,7 @@ def _without(changes: Iterable[Change], known: Counter[Any]) -> Iterator[Change]
 
 
 def _marked(change: Change, note: str) -> Change:
-    if change.kind in _NOT_UNDONE or change.outcome not in EFFECTIVE or UNDONE in change.reason:
+    if change.kind in _NOT_UNDONE or change.outcome not in _EFFECTIVE or _UNDONE in change.reason:
         return change
     return replace(change, reason="; ".join(filter(None, (change.reason, note))))
 
