@@ -9,6 +9,7 @@ from typing import Literal, get_args
 from tondo.app.control.chains import chains_in
 from tondo.app.control.policies import projects_in, served_models
 from tondo.app.control.resources import Stored
+from tondo.app.control.row_values import without_row_values
 from tondo.app.control.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.app.control.version_facts import AlertKind
 from tondo.app.errors import TondoError
@@ -48,6 +49,10 @@ class Alert:
     version: int = 0
     pause: int = 0
 
+    def __post_init__(self) -> None:
+        # Alerts leave the platform, where an erasure cannot follow.
+        object.__setattr__(self, "text", without_row_values(self.text))
+
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
@@ -67,7 +72,7 @@ Finding = Alert | Unknown
 def failure_of(error: Exception, resource: str = "") -> Unknown:
     """The finding of a check that raised an error."""
     why = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
-    return Unknown(resource, why.partition("\n")[0] or type(error).__name__)
+    return Unknown(resource, without_row_values(why).partition("\n")[0] or type(error).__name__)
 
 
 def drift_alerts(monitors: Iterable[Stored]) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ from typing import Any
 import yaml
 
 from tondo.app.control.kinds import KINDS, unknown_kind
+from tondo.app.control.row_values import without_row_values
 from tondo.app.control.specs import SPECS, checked_spec, wrong_field
 from tondo.app.control.yaml_places import Document, read_documents
 from tondo.app.errors import BadInput, DefinitionError
@@ -120,6 +121,11 @@ class Condition:
     operator_message: str = ""
     hint: str = ""
     at: int = 0
+
+    def __post_init__(self) -> None:
+        # Here rather than in the catalog, so that a stored status equals the one that was written.
+        object.__setattr__(self, "message", without_row_values(self.message))
+        object.__setattr__(self, "operator_message", without_row_values(self.operator_message))
 
     def since(self, before: Status, now: int) -> Condition:
         """The condition with the time of its last change, given the status until now."""

@@ -76,6 +76,7 @@ def describe(platform: Platform, run: Stored) -> Data:
         row["progress"] = latest_progress(folder)
     elif run.status.phase == FAILED and (error := read_error(folder)):
         row["error"] = {"type": type(error).__name__, "what": error.what, "hint": error.hint}
+        row["message"] = error.what  # the status has it without values from rows
     elif run.status.phase in (SUCCEEDED, UNCHANGED):
         with suppress(FileNotFoundError):  # it is from another machine
             row["result"] = read_result(folder)

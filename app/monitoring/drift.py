@@ -80,7 +80,13 @@ class DriftResult:
     @property
     def evidence(self) -> DriftEvidence:
         """The result as input of the retraining policy."""
-        drifted = tuple(feature.name for feature in self.report.drifted)
+        # The policy's reason names them, and stays in the history of the run that it starts.
+        drifted = tuple(
+            f"{each.feature} of one {each.segment.partition('=')[0]}"
+            if self.is_by_key and each.segment
+            else each.name
+            for each in self.report.drifted
+        )
         stale = tuple(each.source for each in self.freshness if each.stale)
         return DriftEvidence(len(self.report.features), drifted, stale)
 
@@ -128,7 +134,7 @@ class DriftResult:
             "rows": self.rows,
             "missing": self.missing,
             "compared": self.evidence.compared,
-            "drifted": list(self.evidence.drifted),
+            "drifted": [feature.name for feature in self.report.drifted],
             "skipped": list(self.report.skipped),
             "freshness": [source.data() for source in self.freshness],
             "columns": [_column(feature) for feature in self.report.features],

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 
+from tondo.app.control.row_values import without_any_values
 from tondo.app.errors import Cancelled, Hidden, TondoError
 from tondo.serving.refusals import is_denial
 
@@ -57,8 +58,8 @@ class Change:
         return replace(self, action=action, outcome=FAILED, what="", reason=self.what)
 
     def cleaned(self) -> Change:
-        """The entry as it is stored: without secrets, and without control characters."""
-        reason = _URL_PATH.sub(r"\1/***", _clean(self.reason))
+        """The entry as it is stored: without secrets, row values or control characters."""
+        reason = _URL_PATH.sub(r"\1/***", _clean(without_any_values(self.reason)))
         return replace(
             self,
             actor=_clean(self.actor),

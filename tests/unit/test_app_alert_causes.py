@@ -309,7 +309,9 @@ def test_drift_names_columns_and_segments_but_no_entity() -> None:
         ("amount", "", 2), ("amount", "city=Oslo", 1), ("age", "city=Rome", 1), ("n", "", 0)
     )
     assert result.text.endswith("drifted: amount (overall and for city=Oslo), age (for city=Rome)")
-    assert "Oslo" not in replace(result, is_by_key=True).text
+    by_key = replace(result, is_by_key=True)
+    assert "Oslo" not in by_key.text
+    assert ("Oslo" in str(result.evidence), "Oslo" in str(by_key.evidence)) == (True, False)
     assert "1 more columns or segments had too few" in drift(("n", "", 0), skipped=("a",)).text
 
 

@@ -1,0 +1,42 @@
+"""Removes the values of users' rows from messages that are stored where no erasure reaches.
+
+The caller of an operation still gets the whole error. Both functions are idempotent.
+"""
+
+from __future__ import annotations
+
+import re
+
+_LEFT_OUT = "(details not recorded)"
+_ABOUT_DATA = re.compile(
+    r"""(
+        \bcolumn\ (?:'[^']*'|"[^"]*")(?:,\ row\ \d+|\ is\ not\ \S+|\ mixes\ types)?:\  # a bad value
+        | \ cannot\ be\ read\ as\ [\w ]+:\  # parsers quote the line
+        | ,\ which\ has\ the\ values\  # of a label
+        | \brows\ have\ the\ label\ (?=['"])
+    ).*""",
+    re.VERBOSE | re.DOTALL,
+)
+"""Where our own messages go on with data, which may be a number or a line without quotes."""
+_COLUMN_OR_QUOTED = re.compile(
+    r"""(?P<column>column '[^']*')"""
+    r"""|(?<!\w)b?(?P<quote>['"])(?:\\.?|[^\\])*?(?:(?P=quote)(?!\w)|$)""",
+    re.DOTALL,
+)
+_BAD_VALUE = re.compile(r"\b(?:KeyError|ValueError|Arrow[A-Z]\w+): .*", re.DOTALL)
+_FOREIGN_ERROR = re.compile(r"\b([A-Z]\w*(?:Error|Exception)|Arrow[A-Z]\w+): .*", re.DOTALL)
+
+
+def without_row_values(text: str) -> str:
+    """A message for a status or an alert, which keeps the names that its reader needs to act."""
+    text = _ABOUT_DATA.sub(rf"\1{_LEFT_OUT}", text)
+    return _BAD_VALUE.sub(lambda error: _without_quoted(error[0]), text)
+
+
+def without_any_values(text: str) -> str:
+    """A message for the audit log: also without quoted texts and other code's error messages."""
+    return _without_quoted(_FOREIGN_ERROR.sub(r"\1", without_row_values(text)))
+
+
+def _without_quoted(text: str) -> str:
+    return _COLUMN_OR_QUOTED.sub(lambda match: match["column"] or "'…'", text)
