@@ -57,7 +57,8 @@ def _erase(scope: Scope, report: lifecycle.Report) -> dict[str, Any]:
     proof = {**proofs[0], "backups": backups}
     if left := [f"backup {row['backup']} is not clean" for row in backups if has_leftovers(row)]:
         nothing = False
+        if proof["complete"]:  # otherwise the audit log has this erasure as failed already
+            record_attempt(platform, scope.subject.entity.name, FAILED, "a backup is not clean")
         proof |= {"state": "incomplete", "complete": False, "left": [*proof["left"], *left]}
-        record_attempt(platform, scope.subject.entity.name, FAILED, "a backup is not clean")
     write_proof(platform.home.erasures, proof)
     return {**proof, "nothingToDo": nothing}

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from tondo.app.erasure.scope import Scope
+from tondo.app.erasure.scope import Scope, online_views
 from tondo.app.platform.home import Home
+from tondo.features.online.lmdb.store import file_label
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.artifacts import LocalArtifacts
 
@@ -40,9 +41,13 @@ def _streams(scope: Scope) -> Iterator[Path]:
 
 def _views(scope: Scope) -> Iterator[Path]:
     home = scope.platform.home
-    for path in (*home.online.glob("*@*"), *home.outage.glob("*@*")):
-        name, _, rest = path.name.partition("@")
-        if scope.is_spared(scope.view(f"{name}@{rest.partition('.')[0]}")):
+    outage = scope.platform.outage_store() if home.outage.exists() else None
+    views = {*online_views(scope.platform), *(outage.views() if outage is not None else ())}
+    for path in (*home.online.glob("*"), *home.outage.glob("*")):
+        # A file's name cannot be read back: it has no dots of the view's name, and may be cut.
+        label = path.name.partition(".")[0]
+        owners = [view for view in views if file_label(view) == label]
+        if owners and all(scope.is_spared(scope.view(view)) for view in owners):
             yield path
     yield from (path for path in home.statistics.glob("*") if not scope.counts_entity(path))
 

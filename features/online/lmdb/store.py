@@ -384,7 +384,12 @@ def _tail_file(path: Path) -> TailFile:
     return TailFile(path.name, path.stat().st_size, files.checksum_of(path))
 
 
+def file_label(view: str) -> str:
+    """How the names of a view's files begin, up to the first dot. Views may share a label."""
+    return re.sub(r"[^\w@-]", "_", view, flags=re.ASCII)[:80]
+
+
 def _file_name(version: Version, *parts: str) -> str:
-    label = re.sub(r"[^\w@-]", "_", version.view, flags=re.ASCII)[:80]
+    label = file_label(version.view)
     *middle, kind = parts
     return ".".join([label, str(version.number), *middle, secrets.token_hex(6), kind])
