@@ -10,6 +10,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from tondo.app.backup.copying import HOME, RECORD, Copier, backups_in, read_record, write_record
+from tondo.app.backup.erased import content_digest
 from tondo.app.backup.making import LEFT, alone, copy_home
 from tondo.app.backup.restoring import backup_places, copy_checked
 from tondo.app.backup.stored import (
@@ -123,9 +124,9 @@ def _cleaned(backup: Path, scratch: Path, erase: Erase, report: Report) -> tuple
     proof = erase(opened)
     data = {"rows": proof["rows"], "left": "; ".join(proof["left"])}
     if not proof["rows"]:
-        return data, None
+        return data | {"digest": content_digest(backup)}, None
     (part / HOME).mkdir(parents=True)
     copier = Copier(home, part / HOME, None, {})
     copy_home(opened, copier, report)
     write_record(part, read_record(backup), copier.copied)
-    return data, part
+    return data | {"digest": content_digest(part)}, part
