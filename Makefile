@@ -78,7 +78,7 @@ docs: setup ## write the generated pages in docs/reference
 test: setup ## run the fast tests, or others: make test SUITE=kafka PYTEST="-k words"
 	@$(SUITES) run $(SUITE) --pytest="$$PYTEST"
 
-test-all: setup ## run every suite (needs Linux and root); continue with RESUME=1
+test-all: check ## run make check and every suite (needs Linux and root); continue with RESUME=1
 	@CI=true $(SUITES) all $(if $(filter 1 yes true,$(RESUME)),--resume)
 
 suites: setup ## list the suites, and which of them your changes affect

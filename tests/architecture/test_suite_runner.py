@@ -687,11 +687,12 @@ def test_a_deleted_package_cannot_be_imported(repository, monkeypatch):
 
 
 def test_a_suite_is_affected_while_it_runs(repository, monkeypatch):
-    """So it stays affected if the runner is killed."""
+    """So it stays affected if the runner is killed. It cannot be started a second time."""
     seen = []
 
     def run_suite(checkout, suite, arguments):
         seen.extend(repository.affected())
+        assert repository.run("run", "left") == 2
         return Result(suite.name, passed=1)
 
     monkeypatch.setattr(command, "run_suite", run_suite)

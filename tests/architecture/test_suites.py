@@ -74,6 +74,7 @@ def test_every_pattern_matches_a_file(checkout):
     patterns = {pattern for suite in SUITES.values() for pattern in (*suite.files, *suite.protects)}
     stale = [each for each in patterns if not any(matches(f, [each]) for f in checkout.files)]
     assert stale == []
+    assert [each for each in patterns if "**" in each] == [], "Name the folder instead of **."
 
 
 def test_every_server_can_be_fetched():

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import argparse
+import fcntl
 import os
 import shlex
 import signal
 import sys
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.suites.changes import (
@@ -105,6 +107,26 @@ def _run(
             "Dependencies, C code or suites changed during the run. Hint: run the command again."
         )
     print(f"\n=== {suite.name}: {suite.about}", flush=True)
+    with _only_run_of(root, suite):
+        return _run_and_record(checkout, suite, pytest_arguments)
+
+
+@contextmanager
+def _only_run_of(root: Path, suite: Suite) -> Iterator[None]:
+    """Two runs of a suite would overwrite each other's report and record."""
+    (root / RESULTS).mkdir(exist_ok=True)
+    with (root / RESULTS / f"{suite.name}.lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise CheckoutError(
+                f"{suite.name} is already running in this clone. Hint: wait until it ends."
+            ) from None
+        yield
+
+
+def _run_and_record(checkout: Checkout, suite: Suite, pytest_arguments: Sequence[str]) -> Result:
+    root = checkout.root
     modified_times, digest = checkout.modified_times(suite), checkout.digest(suite)
     earlier = {record: read_passes(root / record).get(suite.name) for record in _records(suite)}
     for record in earlier:  # the run may be interrupted or killed after a test has failed
