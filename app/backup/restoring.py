@@ -8,12 +8,14 @@ import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, cast
 
 import orjson
 
 from tondo.app.backup.copying import HOME, Record, backup_at, read_digests, read_record, stamp
+from tondo.app.backup.erased import undone_erasures
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.platform.change_record import PLATFORM, record_failure, recorded_changes
 from tondo.app.platform.changes import UNSUCCESSFUL
@@ -58,7 +60,7 @@ def restore(platform: Platform, place: Path, report: Report, carry_over: CarryOv
         part.mkdir(mode=0o700, parents=True)
         copy_checked(folder, part, report)
         _keep_keys(home, part)
-        lost = _later(platform, part, record, carry_over) if home.exists() else []
+        lost = _later(platform, part, folder, carry_over) if home.exists() else []
         former = _exchanged(home, part, platform.clock.now())
     except OSError as error:
         raise Unavailable(f"{home} was not restored: {error}", _HINT) from error
@@ -142,7 +144,7 @@ def _exchanged(home: Path, part: Path, now: int) -> Path | None:
     return former
 
 
-def _later(platform: Platform, copy: Path, record: Record, carry_over: CarryOver) -> list[Data]:
+def _later(platform: Platform, copy: Path, backup: Path, carry_over: CarryOver) -> list[Data]:
     """Lists what came after a copy of the home, and adds it to the copy's audit log.
 
     Each has ``what``, ``name``, ``change`` and, if it is known, ``at``. A part that cannot be read
@@ -154,7 +156,7 @@ def _later(platform: Platform, copy: Path, record: Record, carry_over: CarryOver
         "registry": _registry,
         "tables": _rows,
         "events": _events,
-        "erasures": _erasures,
+        "erasures": partial(_erasures, backup),
     }
     rows: list[Data] = []
     for name, part in parts.items():
@@ -162,7 +164,7 @@ def _later(platform: Platform, copy: Path, record: Record, carry_over: CarryOver
             rows += part(platform, then)
         except (TondoError, sqlite3.Error, OSError, ValueError, LookupError) as error:
             rows.append(report_row(name, "all", f"unknown, since they cannot be read: {error}"))
-    return [*rows, *carry_over(platform, then, record)]
+    return [*rows, *carry_over(platform, then, read_record(backup))]
 
 
 def report_row(what: str, name: str, change: str, at: int | None = None) -> Data:
@@ -223,8 +225,6 @@ def _end(platform: Platform, stream: str) -> int:
         return sum(log.end(partition) for partition in range(log.partitions))
 
 
-def _erasures(now: Platform, then: Platform) -> Iterator[Data]:
-    former = {path.name for path in then.home.erasures.glob("*")}
-    for path in sorted(now.home.erasures.glob("*.json")):
-        if path.name not in former:
-            yield report_row("erasure", path.stem, "must be done again: tondo features erase")
+def _erasures(backup: Path, now: Platform, then: Platform) -> Iterator[Data]:
+    for erasure in undone_erasures(now.home.erasures, then.home.erasures, backup):
+        yield report_row("erasure", erasure, "must be done again: tondo features erase")

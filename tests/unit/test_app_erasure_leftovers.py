@@ -132,7 +132,7 @@ def test_after_a_restore_all_backups_are_cleaned_and_the_former_home_is_named(
         assert tondo(*command.split()).code == 0
     assert tondo(*erase("c1")).code == 0
     lost = tondo("restore", "b1", "-o", "json").data
-    assert sum(row["what"] == "erasure" for row in lost) == 1
+    assert sum(row["what"] == "erasure" for row in lost) == 0
     home = platform.home.root
     (former,) = home.parent.glob(f"{home.name}.before-*")
     ran = tondo(*erase())

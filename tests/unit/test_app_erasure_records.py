@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -94,3 +95,17 @@ def test_leftovers_in_the_home_and_a_backup_are_one_failure(
     assert [c.outcome for c in recorded_changes(platform) if c.action == "erase"] == ["failed"]
     lost = tondo("restore", tmp_path / "backups", "-o", "json").data
     assert "erasure" in [row["what"] for row in lost]
+
+
+@pytest.mark.parametrize(("folder", "is_undone"), [("backups", False), ("copy", True)])
+def test_restore_asks_for_an_erasure_again_unless_it_cleaned_that_backup(
+    platform: Platform, tondo: Tondo, tmp_path: Path, folder: str, is_undone: bool
+) -> None:
+    """A copy from before the erasure has the same name, and still has the key."""
+    ingest(TAPS, tmp_path)
+    assert tondo("backup", tmp_path / "backups").code == 0
+    shutil.copytree(tmp_path / "backups", tmp_path / "copy")
+    assert tondo(*ERASE).code == 0
+    lost = tondo("restore", tmp_path / folder, "-o", "json").data
+    assert ("erasure" in [row["what"] for row in lost]) == is_undone
+    assert bool(held(platform.home.root, KEY)) == is_undone
