@@ -78,8 +78,9 @@ docs: setup ## write the generated pages in docs/reference
 test: setup ## run the fast tests, or others: make test SUITE=kafka PYTEST="-k words"
 	@$(SUITES) run $(SUITE) --pytest="$$PYTEST"
 
-test-all: check ## run make check and every suite (needs Linux and root); continue with RESUME=1
+test-all: setup ## run every suite and make check (needs Linux and root); continue with RESUME=1
 	@CI=true $(SUITES) all $(if $(filter 1 yes true,$(RESUME)),--resume)
+	@$(MAKE) --no-print-directory check
 
 suites: setup ## list the suites, and which of them your changes affect
 	@$(SUITES) list

@@ -686,6 +686,18 @@ def test_a_deleted_package_cannot_be_imported(repository, monkeypatch):
     assert repository.run("run", "left") == 1
 
 
+def test_a_failure_counts_although_the_record_was_restored(repository, monkeypatch):
+    """The record looks modified during a run, which invites a git restore."""
+
+    def run_suite(checkout, suite, arguments):
+        repository.git("restore", RECORD)
+        return Result(suite.name, failed=["test_it"])
+
+    monkeypatch.setattr(command, "run_suite", run_suite)
+    assert repository.run("run", "left") == 1
+    assert repository.affected() == ["left"]
+
+
 def test_a_suite_is_affected_while_it_runs(repository, monkeypatch):
     """So it stays affected if the runner is killed. It cannot be started a second time."""
     seen = []

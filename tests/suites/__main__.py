@@ -139,7 +139,9 @@ def _run_and_record(checkout: Checkout, suite: Suite, pytest_arguments: Sequence
         incomplete = True
     for record, earlier_pass in earlier.items():
         latest = earlier_pass if incomplete else Pass(digest, round(result.seconds))
-        if latest and not (result.failed or result.flaky):
+        if result.failed or result.flaky:  # again, since Git may have restored the record
+            revoke_pass(root / record, suite.name)
+        elif latest:
             record_pass(root / record, suite.name, latest)
     return result
 
