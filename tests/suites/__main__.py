@@ -45,6 +45,8 @@ def _dispatch(options: argparse.Namespace, root: Path) -> int:
     if options.command == "list":
         _print_suites(root, suites)
         return 0
+    if not (os.environ.get("WORKERS") or "2").isdecimal():
+        raise CheckoutError("WORKERS must be a number. Hint: WORKERS=4")
     if options.command != "run" and (variables := [v for v in _OVERRIDES if os.environ.get(v)]):
         names = " ".join(variables)
         raise CheckoutError(f"{names} could leave tests out of this run. Hint: unset {names}")
