@@ -52,6 +52,12 @@ class SlotStatus:
     generation: int = 0
     transient: bool = False
 
+    @property
+    def needs_retry(self) -> bool:
+        """Whether its load failed for a temporary reason, or left no version that answers."""
+        has_no_version = not self.ready and self.serving in (None, self.wanted)
+        return self.transient or has_no_version
+
     def data(self) -> dict[str, object]:
         """Converts it to JSON data."""
         return asdict(self)
@@ -113,17 +119,17 @@ class ModelSlots:
         Nothing else would retry them, because the control loop does not send the same state twice.
         """
         statuses = self._statuses()
-        if any(status.transient for status in statuses) and not self._retrying.locked():
+        if any(status.needs_retry for status in statuses) and not self._retrying.locked():
             threading.Thread(target=self.retry_loads, name="tondo:reload", daemon=True).start()
         return statuses
 
     def retry_loads(self) -> None:
-        """Loads the models that a timeout or an outage kept from loading, and serves them.
+        """Loads the models that need a retry, and serves them.
 
         The cache spaces the attempts out. New states are applied while one is in progress.
         """
         with self._retrying:
-            failed = {status.name for status in self._statuses() if status.transient}
+            failed = {status.name for status in self._statuses() if status.needs_retry}
             has_loaded = False
             for model in (model for model in self._desired.models if model.name in failed):
                 try:

@@ -11,6 +11,7 @@ import pytest
 
 from tests.control_bench import FAMILY, ControlBench
 from tests.unit.conftest import BODY
+from tondo.features.durations import MINUTE
 from tondo.serving.errors import Unavailable, UnknownModel
 from tondo.serving.models.desired import DesiredState, load_state
 
@@ -79,6 +80,27 @@ def test_a_load_is_retried_after_an_outage(replica: Any, kind: Any, transient: b
         if thread.name == "tondo:reload":
             thread.join()
     assert replica.slots.status()[0].serving == (2 if transient else 1)
+
+
+def test_a_served_version_is_retried_with_backoff(replica: Any, tmp_path: Path) -> None:
+    """After a restart nothing else answers, so the kind of error does not matter."""
+    replica.serve(2, 2)
+    again = type(replica)(tmp_path)
+    again.refused["d2"] = RuntimeError("its backend is down")
+    again.replica.start()
+    try:
+        again.slots.retry_loads()
+        again.refused.clear()
+        again.slots.retry_loads()
+        assert again.predictor.models() == [], "the pause is not over"
+        again.predictor.clock.advance(MINUTE)
+        again.slots.status()
+        for thread in threading.enumerate():
+            if thread.name == "tondo:reload":
+                thread.join()
+        assert again.predictor.predict("late", BODY, "r")["predictions"] == [3.5]
+    finally:
+        again.replica.close()
 
 
 def test_a_deployment_without_a_version_says_so(replica: Any, tmp_path: Path) -> None:
