@@ -18,6 +18,7 @@ from tondo.app.errors import usage
 from tondo.app.experiments.deciding import adapt, decide
 from tondo.app.experiments.report import report
 from tondo.app.lifecycle.alert_delivery import send_test
+from tondo.app.lifecycle.alert_owners import former_projects
 from tondo.app.lifecycle.alerting import list_alerts, silence_alerts
 from tondo.app.lifecycle.next_step import example_of, predict_command
 from tondo.app.lifecycle.rollouts import check_outcomes, order, rollout_of
@@ -224,12 +225,18 @@ def alerts(platform: Platform, who: Identity) -> list[Data]:
     def may_see(address: str) -> bool:
         return who.may(Role.VIEWER, home(address))
 
+    with platform.catalog() as catalog:
+        former = {row["id"]: former_projects(catalog, row) for row in recorded}
+
+    def projects(row: Data) -> list[str]:
+        return former.get(row["id"]) or [home(row["resource"])]
+
     rows = [
         *unchecked_rows(platform, may_see),
         *outage_rows(recorded, may_see),
-        *(row for row in recorded if may_see(row["resource"])),
+        *(row for row in recorded if all(who.may(Role.VIEWER, p) for p in projects(row))),
     ]
-    return [{**row, "hint": hint_for(who, row["hint"], home(row["resource"]))} for row in rows]
+    return [{**row, "hint": hint_for(who, row["hint"], projects(row)[0])} for row in rows]
 
 
 @operation("POST", "/silences", Role.OWNER, Scope.CHOSEN)
