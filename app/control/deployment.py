@@ -323,10 +323,22 @@ def _loaded_later(
 OUTAGES = ("Serve does not answer", "no replica is up")
 
 
-def no_replica_serves(progress: Progress) -> bool:
-    """Whether no replica is known to answer with the version that was steady."""
-    problem = progress.operator_message
-    return progress.phase == DEGRADED and (problem in OUTAGES or problem.startswith("0 of "))
+def outage_of(model: str, progress: Progress, replicas: Replicas) -> str:
+    """Why no replica is known to answer for a model; "" if one does, or if it has no version."""
+    pushed = progress.pushed
+    if pushed is None:
+        return ""
+    slots = [slot for replica in replicas or () if (slot := replica.get(model))]
+    problem, refused = _loading(model, pushed, replicas)
+    for slot in slots:
+        # Until a replica has loaded a new version, it answers with the one before.
+        has_version = slot.ready or slot.version not in (None, pushed.version)
+        # A replica that has not tried to load it would probably fail like the others.
+        if has_version and (slot.loaded or not refused):
+            return ""
+    if refused:
+        return f"version {pushed.version} does not load: {refused.refused}"
+    return problem if problem in OUTAGES else f"no replica has loaded version {pushed.version}"
 
 
 def taken_back(name: str, progress: Progress, verdict: Verdict, now: int) -> Progress:
@@ -345,7 +357,10 @@ def _kept(
 ) -> Progress:
     """Steady, Degraded and RolledBack: checks that the replicas still serve the right version."""
     verdict = progress.verdict
-    if verdict is not None and verdict.refused:
+    if verdict is not None and verdict.refused and target == progress.serving:
+        # The replicas keep retrying a version that has served, so no refusal of it is final.
+        progress = replace(progress, verdict=None)
+    elif verdict is not None and verdict.refused:
         if verdict.again and now - progress.since >= _pause(progress):
             return _retried(progress, now)
         # Earlier releases stored hints without the name of the deployment.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from tondo.app.control.alerts import Alert, Finding, Unknown
-from tondo.app.control.deployment import OUTAGES, no_replica_serves
+from tondo.app.control.deployment import OUTAGES
 from tondo.app.control.progress import (
     ROLLED_BACK,
     ROLLING_BACK,
@@ -14,6 +14,7 @@ from tondo.app.control.progress import (
     progress_of,
 )
 from tondo.app.control.resources import Stored
+from tondo.app.control.serving_health import why_unserved
 from tondo.features.durations import MINUTE
 
 TO_SERVE = 3 * MINUTE
@@ -39,24 +40,27 @@ def unserved_alerts(
 ) -> Iterator[Finding]:
     """An alert for each deployment that answers no request.
 
-    ``training`` are the families with a run in progress. Waiting counts from when the control loop
-    ``started`` (UTC µs), because nothing could be loaded while the platform was down.
+    ``training`` are the families with a run in progress. Waiting for a version to load counts from
+    when the control loop ``started`` (UTC µs), because nothing loads while the platform is down.
+    Waiting for a version to exist does not, or restarts could put off the alert for ever.
     """
     for stored in deployments:
-        if stored.status.phase == STEADY:
+        if not (why := why_unserved(stored.status)):
             continue
         address, progress = stored.resource.address, progress_of(stored.status)
-        if progress.serving is not None and not no_replica_serves(progress):
-            continue
-        waited = now - max(progress.since or stored.created_at, started)
+        hint = f"Run: tondo why {address}"
         if progress.serving is not None:
-            is_due = waited >= (TO_SERVE if progress.operator_message in OUTAGES else TO_RELOAD)
-        elif progress.target is None and stored.resource.spec["family"] in training:
-            is_due = False
+            serving = stored.status.condition("Serving")
+            waited = now - max(serving.at if serving else 0, started)
+            is_due = waited >= (TO_SERVE if progress.outage in OUTAGES else TO_RELOAD)
         else:
+            since, hint = progress.since or stored.created_at, progress.hint or hint
+            lacks_version = bool(stored.status.phase) and progress.target is None
+            waited = now - (since if lacks_version else max(since, started))
             is_due = _is_refused(progress) or waited >= TO_SERVE
-        hint = progress.hint or f"Run: tondo why {address}"
-        yield Alert(address, "unserved", _unserved(progress), hint) if is_due else Unknown(address)
+            if lacks_version and stored.resource.spec["family"] in training:
+                hint = "A version is being trained. To see its progress: tondo runs list"
+        yield Alert(address, "unserved", why, hint) if is_due else Unknown(address)
 
 
 def _unsteady(deployments: Iterable[Stored]) -> Iterator[tuple[str, Progress]]:
@@ -71,10 +75,3 @@ def _is_refused(progress: Progress) -> bool:
     if verdict is None or not verdict.refused:
         return False
     return not verdict.again or progress.retries > 0
-
-
-def _unserved(progress: Progress) -> str:
-    message = progress.message.replace("; nothing is served", "")
-    detail = progress.operator_message
-    why = message if detail in message else f"{message} ({detail})"
-    return f"nothing is served: {why or 'the control loop has not processed it yet'}"

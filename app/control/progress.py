@@ -16,6 +16,7 @@ DEGRADED, ROLLING_BACK, ROLLED_BACK = "Degraded", "RollingBack", "RolledBack"
 SUPERSEDED = "Superseded"
 IN_STAGE = (SHADOW, CANARY, INCONCLUSIVE)
 """The phases in which a version is served beside another, unless that is paused."""
+_OUTAGE = "nothing answers: "
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,7 @@ class Slot:
 
     ``evidence`` is what it observed about the model's versions, if several answer, ``generation``
     that of the state that it serves. ``transient`` says that the ``reason`` is a timeout or an
-    outage.
+    outage. A model that is ready but not ``loaded`` is loaded on demand.
     """
 
     version: int | None
@@ -60,6 +61,7 @@ class Slot:
     evidence: Mapping[str, Any] = field(default_factory=dict)
     generation: int = 0
     transient: bool = False
+    loaded: bool = True
 
     def serves(self, candidate: Candidate) -> bool:
         """Whether the replica is ready to answer with this version."""
@@ -82,7 +84,8 @@ class Progress:
     While the target is served beside the current version, ``stage`` is the number of the rollout's
     stage, which began at ``began`` and may be ``paused``. Otherwise it is negative.
     ``counts`` is what the latest stage has shown about each version. ``retries`` counts how often
-    the target was tried again after a temporary failure.
+    the target was tried again after a temporary failure. ``outage`` says why no replica is known to
+    answer, in any phase, although there is a version to serve.
     """
 
     phase: str = PENDING
@@ -101,6 +104,12 @@ class Progress:
     paused: bool = False
     counts: Counts = field(default_factory=dict)
     retries: int = 0
+    outage: str = ""
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether a version answers requests."""
+        return self.pushed is not None and not self.outage
 
     @property
     def shown(self) -> str:
@@ -151,7 +160,7 @@ def enter(
 
 def status_of(progress: Progress, now: int, before: Status) -> Status:
     """The status to show, with the conditions Ready and Serving."""
-    phase, pushed = progress.shown, progress.pushed
+    phase = progress.shown
     conditions = [
         Condition(
             "Ready",
@@ -161,17 +170,22 @@ def status_of(progress: Progress, now: int, before: Status) -> Status:
             progress.operator_message,
             progress.hint,
         ),
-        Condition(
-            "Serving",
-            pushed is not None,
-            phase,
-            f"{f'version {pushed.version}' if pushed else 'nothing'} answers",
-        ),
+        Condition("Serving", progress.is_serving, phase, _what_answers(progress)),
     ]
     if progress.apart:
         conditions.append(Condition("Apart", progress.apart == APART, "Replicas", progress.apart))
-    dated = tuple(condition.since(before, now) for condition in conditions)
-    return Status(progress.generation, phase, dated, _detail(progress))
+    dated = [condition.since(before, now) for condition in conditions]
+    old = before.condition("Serving")
+    if progress.outage and old is not None and not old.status:
+        dated[1] = replace(dated[1], at=old.at)  # an outage lasts across phases
+    return Status(progress.generation, phase, tuple(dated), _detail(progress))
+
+
+def _what_answers(progress: Progress) -> str:
+    if progress.outage:
+        return f"{_OUTAGE}{progress.outage}"
+    current = progress.serving or progress.pushed
+    return f"version {current.version} answers" if current else "nothing answers"
 
 
 def _detail(progress: Progress) -> dict[str, Any]:
@@ -204,7 +218,7 @@ def progress_of(status: Status) -> Progress:
     """The progress stored in a status."""
     if not status.detail:
         return Progress()
-    ready = status.condition("Ready")
+    ready, serving = status.condition("Ready"), status.condition("Serving")
     detail = status.detail
     verdict = detail.get("verdict")
     return Progress(
@@ -224,6 +238,7 @@ def progress_of(status: Status) -> Progress:
         paused="paused" in detail,
         counts=detail.get("counts", {}),
         retries=int(detail.get("retries", 0)),
+        outage=serving.message.partition(_OUTAGE)[2] if serving else "",
     )
 
 

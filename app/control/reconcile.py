@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from tondo.app.control.dedicated_replicas import Stage, next_stage, served_by
-from tondo.app.control.deployment import Deployment, advance
+from tondo.app.control.deployment import Deployment, advance, outage_of
 from tondo.app.control.progress import STAGING, VALIDATING, Candidate, Progress, Replica
 from tondo.app.control.rollout import split_of, stage_at
 from tondo.app.control.trials import ServedArms
@@ -134,9 +134,9 @@ def reconcile(
         if owner != deployment.name:
             target = f"deployment {owner} already serves as {deployment.model}"
         before = observed.progress.get(deployment.name, Progress())
-        states[deployment.name] = advance(
-            deployment, before, target, observed.replicas, now, staging_timeout
-        )
+        after = advance(deployment, before, target, observed.replicas, now, staging_timeout)
+        outage = outage_of(deployment.model, after, observed.replicas)
+        states[deployment.name] = after if outage == after.outage else replace(after, outage=outage)
         if owner != deployment.name:
             hint = f"Give it another model name, or run: tondo delete Deployment/{deployment.name}"
             states[deployment.name] = replace(states[deployment.name], hint=hint)

@@ -7,10 +7,13 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from tondo.app.control.outages import FRONT_DOOR, ONLINE_STORE, PREDICTORS
+from tondo.app.control.progress import STEADY, progress_of
+from tondo.app.control.resources import Status
 from tondo.app.control.service_levels import Counts
 from tondo.features.durations import MINUTE
 
 Data = Mapping[str, Any]
+UNSERVED = "nothing is served"
 
 
 class Health(NamedTuple):
@@ -26,6 +29,7 @@ class HealthSignals:
 
     ``unobserved`` is for how long (µs) no requests have been counted, if that is unusual.
     ``last_minute`` has the requests by model, and ``alerts`` the text of open ones by resource.
+    ``unserved`` says why a deployment or chain serves nothing, also by resource.
     """
 
     is_running: bool = True
@@ -33,6 +37,7 @@ class HealthSignals:
     unobserved: int = 0
     last_minute: Mapping[str, Counts] = field(default_factory=dict)
     alerts: Mapping[str, str] = field(default_factory=dict)
+    unserved: Mapping[str, str] = field(default_factory=dict)
 
     def health(self, model: str, address: str, promised: float) -> Health:
         """The health of the deployment or chain at ``address``, which promises an availability."""
@@ -43,6 +48,8 @@ class HealthSignals:
             return Health("unknown", f"no requests have been counted for {minutes:,} min")
         if not self.has_door:
             return Health("down", "the front door does not answer")
+        if address in self.unserved:
+            return Health("down", self.unserved[address])
         counts = self.last_minute.get(model)
         if counts is not None and counts.answered < counts.requests * promised:
             failed = f"{counts.failed:,} of {counts.requests:,} requests"
@@ -54,6 +61,18 @@ class HealthSignals:
             if part in self.alerts:
                 return Health("at risk", f"{part} has an open alert")
         return Health()
+
+
+def why_unserved(status: Status) -> str:
+    """Why a deployment with this status serves nothing; "" if it serves a version."""
+    if status.phase == STEADY:
+        return ""
+    progress = progress_of(status)
+    if progress.serving is not None:
+        return progress.outage and f"{UNSERVED}: {progress.outage}"
+    message, detail = progress.message.replace(f"; {UNSERVED}", ""), progress.operator_message
+    why = message if detail in message else f"{message} ({detail})"
+    return f"{UNSERVED}: {why or 'the control loop has not processed it yet'}"
 
 
 def with_unhealthy(needed: Sequence[Data], levels: Iterable[Data]) -> list[Data]:
@@ -71,6 +90,8 @@ def with_unhealthy(needed: Sequence[Data], levels: Iterable[Data]) -> list[Data]
             continue
         if state == "failing":
             hint = "Run: tondo slo"
+        elif row["problem"].startswith(UNSERVED):
+            hint = f"Run: tondo why {kind}/{name}" if kind == "Deployment" else "Run: tondo status"
         elif needed and state != "unknown":
             continue
         else:

@@ -257,7 +257,8 @@ class RayWorld:
 
         def slot(model: Mapping[str, Any]) -> Slot:
             # During an upgrade, replicas of the previous release do not report the last field.
-            return Slot(*[*(model[name] for name in fields), model.get("transient", False)])
+            values = [*(model[name] for name in fields), model.get("transient", False)]
+            return Slot(*[*values, model.get("loaded", True)])
 
         return [{model["name"]: slot(model) for model in each} for each in replicas] or None
 

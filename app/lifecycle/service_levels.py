@@ -10,13 +10,14 @@ from functools import cache, cached_property, partial
 from typing import Any, NamedTuple
 
 from tondo.app.control.alert_book import AlertBook
+from tondo.app.control.catalog import Catalog
 from tondo.app.control.chains import chains_in
 from tondo.app.control.downtime import Downtime
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.policies import projects_in, served_models, services_of
 from tondo.app.control.resources import Resource
 from tondo.app.control.service_levels import RECENT, WINDOW, Counts, Period, spent
-from tondo.app.control.serving_health import Health, HealthSignals
+from tondo.app.control.serving_health import UNSERVED, Health, HealthSignals, why_unserved
 from tondo.app.control.specs import ProjectSpec
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.monitoring.freshness import Freshness, freshness_of
@@ -81,12 +82,13 @@ def measured(platform: Platform, project: str = "") -> list[ModelLevels]:
             catalog.get("Project", project)
         resources = catalog.resources("Chain", "Deployment", "Project")
         created = catalog.creation_times("Chain", "Deployment") if observed.downtime else {}
+        signals = replace(observed.signals, unserved=_unserved(catalog))
     projects, levels = projects_in(resources), []
     for model, each in (served_models(resources) | dict(chains_in(resources))).items():
         if project in ("", each.project):
             promised, since = projects[each.project], created.get(each.address, 0)
             month, hour = (observed.period(model, length, since) for length in (WINDOW, RECENT))
-            health = observed.signals.health(model, each.address, promised.slo.availability)
+            health = signals.health(model, each.address, promised.slo.availability)
             levels.append(ModelLevels(model, each, promised, month, hour, health))
     return levels
 
@@ -95,12 +97,28 @@ def unhealthy(platform: Platform, deployments: Iterable[Resource]) -> dict[str, 
     """The health of each of these deployments that is not ok, by name."""
     with platform.catalog() as catalog:
         projects = projects_in(catalog.resources("Project"))
-    signals = _Observed(platform).signals
+        unserved = _unserved(catalog)
+    signals = replace(_Observed(platform).signals, unserved=unserved)
     health = {}
     for each in deployments:
         model, promised = each.spec.get("model") or each.spec["family"], projects[each.project].slo
         health[each.name] = signals.health(model, each.address, promised.availability)
     return {name: each for name, each in health.items() if each.state != "ok"}
+
+
+def _unserved(catalog: Catalog) -> dict[str, str]:
+    """Why deployments serve nothing, and so the chains that they are part of, by address."""
+    stored = catalog.list("Chain", "Deployment")
+    deployments = (each for each in stored if each.resource.kind == "Deployment")
+    reasons = {d.resource.address: why for d in deployments if (why := why_unserved(d.status))}
+    if not reasons:
+        return {}
+    resources = [each.resource for each in stored]
+    models = {model for model, each in served_models(resources).items() if each.address in reasons}
+    for chain in chains_in(resources).values():
+        if parts := [part["name"] for part in chain.spec["parts"] if part["model"] in models]:
+            reasons[chain.address] = f"{UNSERVED} for its part {parts[0]}"
+    return reasons
 
 
 class _Observed:

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from tondo.app.control.policies import deployed_models, services_of
 from tondo.app.control.resources import Stored
+from tondo.app.control.serving_health import why_unserved
 from tondo.app.errors import DamagedData
 from tondo.app.lifecycle.next_step import views_to_materialize
 from tondo.app.lifecycle.processes import memory_of, processes_of
@@ -299,8 +300,11 @@ def is_leaving(process: str, model: str) -> bool:
 def _deployment(stored: Stored) -> Row:
     status, ready = stored.status, stored.status.condition("Ready")
     serving = status.detail.get("serving")
-    running = f"version {serving['version']}" if serving else "-"
+    unserved = why_unserved(status)
+    running = f"version {serving['version']}" if serving and not unserved else "-"
     why = "" if status.phase == "Steady" else f"{status.phase}: {ready.message if ready else ''}"
+    if serving and unserved:
+        why = f"{status.phase}: {unserved}"
     address = stored.resource.address
     return Row(address, _reference(stored), running, why, address)
 

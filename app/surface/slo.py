@@ -30,6 +30,8 @@ def slo(
         "LATE": lambda row: _share(row["month"]["lateShare"]),
         "STALE": lambda row: [each["source"] for each in row["freshness"] if each["stale"]] or None,
     }
+    if any(row.get("state", "ok") != "ok" for row in rows):
+        columns["STATE"] = lambda row: row["state"]
     if _has_downtime(rows):
         columns["DOWNTIME"] = lambda row: _seconds(row["month"]["downSeconds"])
         columns["ESTIMATED FAILURES"] = lambda row: row["month"]["estimated"]

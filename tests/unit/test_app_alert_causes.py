@@ -33,7 +33,7 @@ from tondo.app.monitoring.regular_checks import RegularChecks
 from tondo.app.monitoring.served_check import keep_check
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_outcomes import Outcome
-from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import Unfinished
 from tondo.features.testing import ManualClock
 from tondo.serving.monitoring import DriftReport, FeatureDrift
@@ -98,15 +98,15 @@ def test_a_refused_first_version_alerts_until_one_is_served(bench: AlertBench) -
 
 
 def test_waiting_too_long_for_a_version_alerts_until_deletion(bench: AlertBench) -> None:
-    """Neither downtime nor a training in progress counts as waiting."""
+    """Clients get no answers meanwhile, so neither a restart nor a training delays the alert."""
     bench.deploy()
     bench.tick()
-    bench.restart(downtime=DAY)
+    bench.restart(downtime=MINUTE)
     assert bench.tick(MINUTE) == {}
     run(bench, "1", "Running", "ann")
-    assert bench.tick(HOUR) == {}
+    assert "being trained" in bench.tick(MINUTE)["unserved"].hint
     run(bench, "1", "Failed", "ann")
-    assert bench.tick().keys() == {"unserved"}
+    assert "tondo train" in bench.tick()["unserved"].hint
     bench.catalog.write([Delete("Deployment", "fraud", 1)])
     assert bench.tick() == {}
 

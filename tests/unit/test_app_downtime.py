@@ -89,6 +89,10 @@ class Shop:
         self.start = self.clock.now()
         self.platform = replace(platform, clock=self.clock)
         self.ledger = LevelLedger(platform.home.levels)
+        with platform.catalog_writer("a test") as catalog:
+            steady = Progress(phase="Steady", serving=Candidate(1, "a"))
+            before = catalog.get("Deployment", "fraud").status
+            catalog.set_status("Deployment", "fraud", status_of(steady, self.start, before))
         monkeypatch.setattr(Platform, "cluster", lambda _: object() if self.is_running else None)
 
     def serve(self, name: str, length: int, answered: int, failed: int = 0) -> None:
@@ -205,10 +209,6 @@ def test_only_a_perfect_share_is_shown_as_100_percent() -> None:
 def test_a_steady_deployment_is_green_only_if_it_is_healthy(served: Shop, trouble: str) -> None:
     """For a member of the project, on every page of the console and in ``tondo top``."""
     platform = served.platform
-    with platform.catalog_writer("a test") as catalog:
-        steady = Progress(phase="Steady", serving=Candidate(1, "a"))
-        before = catalog.get("Deployment", "fraud").status
-        catalog.set_status("Deployment", "fraud", status_of(steady, served.start, before))
     with platform.gallery_writer("a test") as gallery:
         gallery.create(ModelVersion(MODEL, "0" * 64, "fraud"))
     served.serve("first", HOUR, answered=10**7)

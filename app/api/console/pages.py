@@ -310,7 +310,11 @@ def _changes(platform: Platform, who: Identity, limit: int) -> list[Data]:
 def _strain(level: ModelLevels) -> tuple[bool, float, int]:
     """Sorts failing deployments first, then by error budget, and those hardly asked last."""
     left = level.budget_left
-    return level.health.state != "failing", 2.0 if left is None else left, level.promised.tier
+    return (
+        level.health.state not in ("down", "failing"),
+        2.0 if left is None else left,
+        level.promised.tier,
+    )
 
 
 def _champion(platform: Platform, family: str) -> str:
