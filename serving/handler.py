@@ -17,6 +17,7 @@ import orjson
 from tondo.features.deadline import current_deadline
 from tondo.features.errors import NotFound, TondoError
 from tondo.serving.admission import Admission
+from tondo.serving.errors import Unavailable
 from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID
 from tondo.serving.models.desired import NotLoaded
@@ -34,6 +35,8 @@ from tondo.serving.web.request_body import GONE, IncomingBody
 
 _PROCESS = token_hex(10)
 _COUNT = itertools.count()
+_FAVICON = "/favicon.ico"
+"""Browsers that show the console ask for it without a key, which is not worth an audit entry."""
 
 _log = logging.getLogger("tondo.serving")
 
@@ -41,7 +44,8 @@ _log = logging.getLogger("tondo.serving")
 class RequestHandler:
     """Checks, admits and answers the requests of a replica, and counts how they end.
 
-    ``refusals`` takes refused requests for the audit log, if it is set.
+    ``refusals`` takes refused requests for the audit log, if it is set. While ``is_stopping``, new
+    requests are answered with 503.
     """
 
     def __init__(self, predictor: Predictor, keys: KeyCheck, metrics: Metrics) -> None:
@@ -50,10 +54,13 @@ class RequestHandler:
         self.metrics = metrics
         self.admission = Admission(predictor, predictor.clock)
         self.refusals: RefusalBuffer | None = None
+        self.is_stopping = False
 
     def handle_at_once(self, call: Call) -> Any:
         """Answers a short request that is complete. Raises NotLoaded if it has to wait."""
         with Counted(self, call):
+            if self.is_stopping:
+                raise _stopping()
             self.check_key(call)
             admitted = self.admission.enter(call.path, call.headers, call.came)
             with admitted.weighed(len(call.body)):
@@ -66,6 +73,8 @@ class RequestHandler:
 
     async def answer(self, call: Call, body: IncomingBody | None = None) -> Any:
         """The reply to a request, whose ``body`` may still be arriving."""
+        if self.is_stopping:
+            raise _stopping()
         if not call.operation.is_open:
             self.check_key(call)
         if call.operation.is_cheap:
@@ -91,7 +100,7 @@ class RequestHandler:
     def failed(self, call: Call, error: Exception, is_our_fault: bool = True) -> int:
         """Counts a failed request, and logs an unexpected error. Returns the status."""
         status, title = status_of(error)
-        if self.refusals is not None and is_denial(error):
+        if self.refusals is not None and is_denial(error) and call.path != _FAVICON:
             actor = self.keys.actor(call.headers.get(b"authorization", b""))
             protocol = "gRPC" if call.operation.name.startswith("grpc_") else "HTTP"
             what, (reason, _) = f"{protocol}: {title}", message_of(error)
@@ -118,6 +127,10 @@ class RequestHandler:
             **({"model": f"{name}, version {model.version}"} if model else {}),
             **({"fields": fields} if (fields := fields_in(call.body)) else {}),
         }
+
+
+def _stopping() -> Unavailable:
+    return Unavailable("the platform is shutting down", "Send the request again once it is up.")
 
 
 def fields_in(body: object) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -56,6 +57,8 @@ BuildReplica = Callable[[Whose], Replica]
 """Creates a replica for a tier, for one model, or for the shared models."""
 _LONGEST_S = 30
 """How long a replica that is removed may take for its last requests: the deadline of tier 4."""
+_STOPPING_S = 120.0
+"""A replica that is still alive after this time answers again: the shutdown was interrupted."""
 _LOOK_BACK_S = 15.0
 """Autoscaling uses the mean load over this time. Replicas report theirs every 10 s."""
 
@@ -125,6 +128,11 @@ class PredictorReplica:
             asyncio.to_thread(self._replica.catch_up)
         )
         return [status.data() for status in self._replica.slots.status()]
+
+    async def stop_answering(self) -> None:
+        """Turns new requests away, because the cluster is about to stop."""
+        self._replica.set_stopping(True)
+        asyncio.get_running_loop().call_later(_STOPPING_S, self._replica.set_stopping, False)
 
     async def flush(self) -> LogCounts:
         """Writes the buffer of the prediction log to the spool. Returns the counts so far."""
@@ -344,6 +352,31 @@ def replica_statuses(
 ) -> list[list[dict[str, object]]]:
     """The models that each replica serves."""
     return _call_all(places, timeout_s, "status")
+
+
+def stop_answering(places: Iterable[int], timeout_s: float = 10.0) -> None:
+    """Makes all replicas turn new requests away. One that is unreachable does not stop the rest."""
+    everywhere: list[Whose] = [*places, *_with_dedicated()]
+    for place in everywhere:
+        with suppress(Exception):
+            _call(place, timeout_s, "stop_answering")
+
+
+def end_other_services(timeout_s: float = 10.0) -> None:
+    """Removes the platform's applications that are not predictors, and waits until they end.
+
+    They write their buffered audit entries when Serve ends them, but not when Ray is stopped.
+    """
+    names = {
+        name
+        for name, application in serve_applications().items()
+        if is_ours(name) and DEPLOYMENT not in application["deployments"]
+    }
+    for name in names:
+        delete_application(name)
+    deadline = time.monotonic() + timeout_s
+    while names & serve_applications().keys() and time.monotonic() < deadline:
+        time.sleep(0.1)
 
 
 def flush_predictions(places: Iterable[int], timeout_s: float = 30.0) -> list[LogCounts]:

@@ -148,12 +148,21 @@ class Replica:
         self._flush_refusals()
         return counts
 
+    def set_stopping(self, is_stopping: bool) -> None:
+        """Turns new requests away, or accepts them again.
+
+        Those in progress are logged before they are answered, so one more ``flush`` is enough.
+        """
+        self.app.handler.is_stopping = self.log.writes_through = is_stopping
+
     def close(self) -> None:
-        """Ends the background threads and writes the remaining records."""
-        self.slots.close()
-        self._stop_metrics.set()
+        """Stops answering, writes the remaining records and ends the background threads."""
+        self.set_stopping(True)
+        # The records come first: Serve kills a replica that takes too long to end.
         self.log.close()
         self._flush_refusals()
+        self.slots.close()
+        self._stop_metrics.set()
 
     def _flush_refusals(self) -> None:
         if self.app.handler.refusals is not None:

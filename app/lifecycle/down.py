@@ -6,6 +6,7 @@ import contextlib
 import shutil
 import signal
 import threading
+import time
 from collections.abc import Callable
 
 import psutil
@@ -22,6 +23,8 @@ Report = Callable[[str, int, int], None]
 _STEPS = 3
 _GRACE_SECONDS = 15.0
 _POLL_SECONDS = 0.1
+_REPORT_SECONDS = 1.0
+"""The time in which every front door publishes its counts."""
 
 
 def down(platform: Platform, report: Report) -> str:
@@ -71,7 +74,7 @@ def await_stop(platform: Platform) -> None:
 
 
 def _finish(cluster: Cluster, platform: Platform) -> None:
-    """Flushes the prediction log and stops the control loop. A failure loses no data."""
+    """Stops answering, then flushes the logs and counts, and stops the control loop."""
     # In a thread, because connecting to a head that dies meanwhile blocks forever inside Ray.
     request = threading.Thread(target=_ask_to_finish, args=[cluster, platform], daemon=True)
     request.start()
@@ -83,9 +86,17 @@ def _ask_to_finish(cluster: Cluster, platform: Platform) -> None:
     from tondo.app.lifecycle.front_doors import read_last_counts
     from tondo.app.lifecycle.plane_on_ray import finish
     from tondo.app.platform.jobs import stop_chores
+    from tondo.serving.on_ray import end_other_services, stop_answering
 
     with contextlib.suppress(Exception):
-        finish(connect(cluster), platform.settings.serving.places, remove=not cluster.owned)
+        connected, places = connect(cluster), platform.settings.serving.places
+        with contextlib.suppress(Exception):
+            stop_answering(places)
+        reported = time.monotonic() + _REPORT_SECONDS
+        finish(connected, places, remove=not cluster.owned)
+        with contextlib.suppress(Exception):
+            end_other_services()
+        time.sleep(max(0.0, reported - time.monotonic()))
         read_last_counts(platform)
     with contextlib.suppress(Exception):
         if not cluster.owned:  # our own cluster's chores end with it

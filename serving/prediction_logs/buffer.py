@@ -63,6 +63,7 @@ class BufferedLog:
 
     ``rate`` is the share of entities to log, from 0 to 1. An entity is logged always or never.
     ``capacity`` is in rows of about a kilobyte; the default is enough for two busy seconds.
+    With ``writes_through``, a record is written before its answer is sent: the process may end.
     """
 
     def __init__(self, sink: SpoolSink, *, rate: float = 1.0, capacity: int = 200_000) -> None:
@@ -78,6 +79,7 @@ class BufferedLog:
         self._reason: Exception | None = None
         self._written = self._failed = self._reported = 0
         self._thread: threading.Thread | None = None
+        self.writes_through = False
 
     def record(self, entry: Entry) -> None:
         """Adds an answer to the next batch, or counts it as dropped if the buffer is full."""
@@ -96,6 +98,8 @@ class BufferedLog:
             self._records.append(record)
         else:
             self._refuse(rows, BufferError(f"the buffer already has {self._capacity} rows"))
+        if self.writes_through:
+            self.flush()
 
     def start(self, interval_s: float = 0.5) -> None:
         """Writes the buffer every ``interval_s`` seconds until ``close``."""
