@@ -13,12 +13,14 @@ import hmac
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
+from functools import cache
 from pathlib import Path
 from secrets import token_hex
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import orjson
+import psutil
 
 from tondo.app.access.keys import locked, write_private
 from tondo.app.access.private_urls import LOOPBACK
@@ -88,7 +90,7 @@ class Submitter:
 
 def current_submitter() -> Submitter | None:
     """Whom this process acts for; None unless it is part of a job that has a submitter."""
-    sealed = job_variable(SUBMITTER_VARIABLE)
+    sealed = _sealed_submitter()
     return _decode(sealed.partition(".")[0]) if sealed else None
 
 
@@ -158,13 +160,13 @@ def is_set_by_platform(name: str, value: object) -> bool:
 
 def inherited_variables() -> dict[str, str]:
     """The variables that pass this process's submitter on to one that would not inherit them."""
-    sealed = job_variable(SUBMITTER_VARIABLE)
+    sealed = _sealed_submitter()
     return {SUBMITTER_VARIABLE: sealed} if sealed else {}
 
 
 def job_token() -> str:
     """The bearer token of this process's job. Raises Unavailable on a node without the secret."""
-    sealed = job_variable(SUBMITTER_VARIABLE)
+    sealed = _sealed_submitter()
     home = Home(Path(_decode(sealed.partition(".")[0]).home))
     if not job_secret_file(home).exists():
         bring_near(home)
@@ -187,6 +189,21 @@ def verify_token(home: Home, token: str) -> Submitter:
             return _decode(payload)
     hint = f"Submit the job again, and don't change {SUBMITTER_VARIABLE} in it."
     raise Unauthorized("the job's credentials are not valid", hint)
+
+
+def _sealed_submitter() -> str:
+    return job_variable(SUBMITTER_VARIABLE) or _from_ancestors()
+
+
+@cache
+def _from_ancestors() -> str:
+    """The variable of the nearest ancestor, for a subprocess that got an environment of its own."""
+    with suppress(psutil.Error):
+        for ancestor in psutil.Process().parents():
+            with suppress(psutil.Error, OSError):  # it has ended, or belongs to another user
+                if sealed := ancestor.environ().get(SUBMITTER_VARIABLE):
+                    return str(sealed)
+    return ""
 
 
 def _sign(secret: bytes, purpose: str, text: str) -> str:
