@@ -17,6 +17,7 @@ from fastapi import APIRouter, Depends, Query, Request
 from fastapi.responses import HTMLResponse
 
 from tondo.app.access.roles import Identity, Role, caller
+from tondo.app.api.role_hints import explain
 from tondo.app.control.names import STORED
 from tondo.app.operations.declaring import (
     Operation,
@@ -29,6 +30,7 @@ from tondo.app.operations.declaring import (
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.worker import begin
 from tondo.app.platform.compose import Platform
+from tondo.serving.errors import Forbidden
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])
 
@@ -39,11 +41,16 @@ class Needs:
 
     role: Role
     scope: Scope
+    route: tuple[str, str]
 
     def check(self, request: Request) -> None:
         """Raises Forbidden without the role, and NotFound for what the caller may not see."""
-        path = request.path_params
-        path.update(check_caller(_platform(request), _identity(), self.role, self.scope, path))
+        platform, who, path = _platform(request), _identity(), request.path_params
+        try:
+            path.update(check_caller(platform, who, self.role, self.scope, path))
+        except Forbidden as error:
+            explain(platform, who, self.route, error)
+            raise
 
 
 class Routes(APIRouter):
@@ -62,7 +69,7 @@ class Routes(APIRouter):
         self, method: str, path: str, role: Role, scope: Scope = Scope.EVERYWHERE, **more: Any
     ) -> Callable[[Handler], Handler]:
         """Declares a route; see ``Needs`` for ``role`` and ``scope``."""
-        needs = self.needs[method, path] = Needs(role, scope)
+        needs = self.needs[method, path] = Needs(role, scope, (method, path))
 
         def added(handler: Handler) -> Handler:
             shown = {"x-role": role.word, "x-scope": scope.name.lower()}

@@ -65,12 +65,12 @@ def predict_rows(
     NotFound, and Conflict if the table is reserved, already has the predictions of this run, or the
     quota has no room for them; then nothing is written.
     """
-    if _is_table(spine):
+    if is_lake_table(spine):
         reader = _writing_project(platform, project, version.family)
         spine = _stored_name(platform, project, spine)
         spine = batch_table(platform, reader, spine) or spine
     write = partial(_write_predictions, platform, version, spine, time_column, run, advance)
-    if not _is_table(out):
+    if not is_lake_table(out):
         return write(format, part, out, project)
     project = _writing_project(platform, project, version.family)
     with failure_on_record(platform, "", version.name, "predict", f"out={out}, run={run}"):
@@ -115,7 +115,7 @@ def _write_predictions(
     package = load_package(find(digest), digest)
     plan, answer = package.plan, package.manifest.answer
     model = BatchModel(version.family, version.version, digest, find, run)
-    is_table, lake = _is_table(out), platform.lake()
+    is_table, lake = is_lake_table(out), platform.lake()
     place = platform.home.reports / "predictions.parquet" if is_table else Path(out)
     if is_table:
         if out in lake.tables() and run in lake.describe(out).digests:
@@ -125,7 +125,7 @@ def _write_predictions(
     check_output(place, pa.schema([(PREDICTION, answer.arrow)]))
     with scratch_beside(place) as folder:
         rows, joined, remarks = Path(spine), folder / "joined.parquet", Remarks()
-        if _is_table(spine):
+        if is_lake_table(spine):
             rows = folder / "rows.parquet"
             write_tables(rows, [lake.scan(spine)])
         if format is not None and format.given():
@@ -176,7 +176,7 @@ def _check_readable(platform: Platform, table: str, predictions: pa.Table) -> No
 
 def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, str]:
     """Where the new rows come from; an empty origin stands for those of an earlier release."""
-    marks = origin_mark(Origin(spine if _is_table(spine) else "", family=family))
+    marks = origin_mark(Origin(spine if is_lake_table(spine) else "", family=family))
     if out in lake.tables():
         table = lake.describe(out)
         if table.rows and ADDED[1] in table.schema.names and not marked_origins(table.summary):
@@ -184,7 +184,8 @@ def _origin_marks(lake: Lake, spine: str, out: str, family: str) -> dict[str, st
     return marks
 
 
-def _is_table(name: str) -> bool:
+def is_lake_table(name: str) -> bool:
+    """Whether a name means a table of the lake rather than a file."""
     return name.startswith("lake.") and not name.lower().endswith(_FILES)
 
 

@@ -21,10 +21,13 @@ from urllib.parse import quote
 from pydantic import BaseModel, Field, ValidationError
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
+from tondo.app.control.kinds import kind_of
 from tondo.app.control.names import STORED
 from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
 from tondo.app.operations.audit_entries import outcome_in, subject_of, summary_of
 from tondo.app.operations.permissions import forbidden, of_caller, refuse_without, seen
+from tondo.app.operations.reach import role_for
+from tondo.app.operations.starting_runs import check_on_record
 from tondo.app.operations.subjects import SLASH, SUBJECTS, called
 from tondo.app.platform.change_record import on_record, record_failure
 from tondo.app.platform.changes import ACCESS, REFUSED, outcome_of
@@ -269,10 +272,14 @@ def check_caller(
     """
     with _hidden_from(who):
         named = {**path, **called(of_caller(platform, who), path)}
+    if "run" in named:
+        check_on_record(platform, who, named["run"])
     if SUBJECTS.keys() & named.keys():
         with _hidden_from(who):
             projects = seen(who, platform, named)
         for project in projects:
+            if role is Role.DEVELOPER and "kind" in named and not who.may(role, project):
+                role = role_for(kind_of(named["kind"]))  # the hint must name a role that works
             refuse_without(who, role, project)
     elif scope is Scope.EVERYWHERE:
         refuse_without(who, role, EVERYWHERE)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput
-from tondo.app.operations.permissions import refuse_without
+from tondo.app.operations.permissions import ANY_PROJECT, forbidden, refuse_without
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.here import project_here
 from tondo.app.projects.sending import unpack
@@ -44,8 +44,10 @@ def refuse_code(platform: Platform, who: Identity, project: str | None, instead:
     role = Role.DEVELOPER if setting == "developers" else Role.OWNER
     if who.may_somewhere(role) if project is None else who.may(role, project):
         return
-    if project is not None:
-        refuse_without(who, Role.DEVELOPER, project)
+    if project is None and not who.may_somewhere(Role.DEVELOPER):
+        raise forbidden(who, role, ANY_PROJECT)
+    if project is not None and not who.may(Role.DEVELOPER, project):
+        refuse_without(who, role, project)
     where = "a project" if project in (None, "", EVERYWHERE) else f"project {project}"
     what = (
         f"this sends code to the platform, and {who.name} needs the owner role in {where} for that"

@@ -19,6 +19,7 @@ from tondo.app.control.definitions import views_in
 from tondo.app.control.names import lent_views
 from tondo.app.control.resources import read_document
 from tondo.app.errors import BadInput, NotFound, Unavailable
+from tondo.app.models.batch_predictions import is_lake_table
 from tondo.app.models.request import job_of
 from tondo.app.operations.declaring import ROWS, Operation, Page
 from tondo.app.projects.here import project_here
@@ -89,6 +90,12 @@ class Remote(Installation):
         out: str | Path = "",
         **arguments: Any,
     ) -> Any:
+        if operation.name == "predict_rows" and is_lake_table(str(out)):
+            raise BadInput(
+                f"predictions cannot be written to the table {out} through the control API",
+                "Write them to a file, such as scores.parquet, or ask an operator to run this on "
+                "the platform's machine.",
+            )
         has_type = "type" in operation.fields
         if out and has_type:
             check_output(Path(out))  # before minutes of work

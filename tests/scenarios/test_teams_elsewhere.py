@@ -93,7 +93,7 @@ def test_rays_own_client_works_with_a_key(platform: Installation, tmp_path: Path
     done = client("owner").run(*submit, "greeting", "--", "python", "greeting.py", "--token=x1y2")
     assert "good morning" in done.stdout, done.stderr
     refused = client("viewer").run(*submit, "other", "--", "python", "greeting.py")
-    assert "needs the developer role in" in refused.stderr
+    assert "needs the owner role in" in refused.stderr
     with platform.client(keys["viewer"]) as viewer, platform.client(keys["owner"]) as owner:
         seen = {job["submission_id"] for job in viewer.get("/api/jobs/").json()}
         assert "greeting" in seen

@@ -1,0 +1,32 @@
+"""Runs that were accepted, but whose job has not put them on record yet."""
+
+from __future__ import annotations
+
+import re
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.errors import NotFound
+from tondo.app.models.request import kept_request
+from tondo.app.operations.subjects import family_home
+from tondo.app.platform.compose import Platform
+
+_RUN_ID = re.compile(r"\w[\w.-]*")
+
+
+def check_on_record(platform: Platform, who: Identity, run: str) -> None:
+    """Raises NotFound for such a run, if it belongs to a project that the caller can see.
+
+    Clients poll a run from the moment they start it. This 404 hides nothing, so unlike the usual
+    one it is not a refusal in the audit log.
+    """
+    if not _RUN_ID.fullmatch(run):
+        return
+    with platform.catalog() as catalog:
+        if catalog.find("Run", run) is not None:
+            return
+    try:
+        family = kept_request(platform.home.training / run).family
+    except (OSError, ValueError, KeyError, TypeError):  # there is none, or it is unreadable
+        return
+    if who.may(Role.VIEWER, family_home(platform, family)):
+        raise NotFound(f'Run "{run}" not found', "If it was just started, try again in a moment.")
