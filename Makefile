@@ -27,6 +27,9 @@ PIP_SETTINGS = \
 	if [ -n "$${PIP_FIND_LINKS:-}" ]; then export UV_FIND_LINKS="$${UV_FIND_LINKS:-$$PIP_FIND_LINKS}"; fi; \
 	export UV_HTTP_TIMEOUT="$${UV_HTTP_TIMEOUT:-300}"
 
+# Prerequisites that also count as changed when an older copy is moved into their place.
+INPUTS = $(2) $(if $(shell find $(2) -cnewer $(1) 2>/dev/null),FORCE)
+
 .DEFAULT_GOAL := help
 .PHONY: help setup check format docs test test-all suites test-ray fuzz demo cluster-demo dist env bench lock clean
 
@@ -35,7 +38,7 @@ help: ## list every target
 
 setup: $(READY) ## create .venv to run Tondo (needs only Python 3.11 to 3.13)
 
-$(READY): requirements.lock pyproject.toml hatch_build.py features/native.c
+$(READY): $(call INPUTS,$(READY),requirements.lock pyproject.toml hatch_build.py features/native.c)
 	@$(PYTHON) -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 14))' || \
 		{ echo "Tondo needs Python 3.11 to 3.13. Hint: make $(MAKECMDGOALS) PYTHON=python3.11" >&2; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
@@ -49,7 +52,7 @@ $(READY): requirements.lock pyproject.toml hatch_build.py features/native.c
 check format docs test test-all suites test-ray fuzz cluster-demo bench: $(TOOLS)
 
 # The target lists the locked packages. One that leaves the lock is uninstalled, or tests could still import it.
-$(TOOLS): requirements-dev.lock | $(READY)
+$(TOOLS): $(call INPUTS,$(TOOLS),requirements-dev.lock) | $(READY)
 	@sed -n 's/^\([a-zA-Z0-9][a-zA-Z0-9._-]*\).*==.*/\1/p' $< > $@.new
 	@$(PIP_SETTINGS); export VIRTUAL_ENV=$(CURDIR)/$(VENV); dropped=$$(grep -svxFf $@.new $@); set -x; \
 		{ test -z "$$dropped" || $(BIN)/uv pip uninstall --quiet $$dropped; } && \

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 from dataclasses import replace
@@ -67,6 +68,25 @@ def test_make_uninstalls_what_leaves_the_lock(tmp_path):
         subprocess.run(make, cwd=tmp_path, check=True)
     calls = (tmp_path / "calls").read_text().splitlines()
     assert [call for call in calls if "uninstall" in call] == ["pip uninstall --quiet a-b"]
+
+
+def test_make_installs_again_after_an_older_lock_is_restored(tmp_path):
+    """By its time of modification alone, the environment would be up to date."""
+    (stamp := tmp_path / ".venv/.ready-dev").parent.mkdir()
+    (lock := tmp_path / "requirements-dev.lock").touch()
+    stamp.touch()
+    os.utime(lock, (1e9, 1e9))
+    make = ["make", "-qf", ROOT / "Makefile", "-o", ".venv/.ready", ".venv/.ready-dev"]
+    for offset, status in ((60, 0), (-60, 1)):
+        os.utime(stamp, (lock.stat().st_ctime + offset,) * 2)
+        assert subprocess.run(make, cwd=tmp_path, check=False).returncode == status
+
+
+def test_only_the_top_conftest_adds_marks(checkout):
+    """Marks decide a test's suite, and each suite loads other folders: a test could be in none."""
+    conftests = [file for file in checkout.files if file.endswith("/conftest.py")]
+    marking = [file for file in conftests if "add_marker" in (ROOT / file).read_text()]
+    assert marking == ["tests/conftest.py"]
 
 
 def test_every_pattern_matches_a_file(checkout):
