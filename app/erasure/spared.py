@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tondo.app.erasure.scope import Scope, online_views
 from tondo.app.platform.home import Home
-from tondo.features.online.lmdb.store import file_label
+from tondo.features.online.store import file_label
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.artifacts import LocalArtifacts
 

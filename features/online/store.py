@@ -8,6 +8,7 @@ and position as of the same moment. The functions at the end are rules that all 
 
 from __future__ import annotations
 
+import re
 import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
@@ -162,3 +163,8 @@ def in_portions(
             portion, size = {}, 0
     if portion:
         yield portion
+
+
+def file_label(view: str) -> str:
+    """How the names of a view's files begin, up to the first dot. Views may share a label."""
+    return re.sub(r"[^\w@-]", "_", view, flags=re.ASCII)[:80]

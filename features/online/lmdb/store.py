@@ -15,7 +15,6 @@ import contextlib
 import fcntl
 import functools
 import os
-import re
 import secrets
 import threading
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -39,7 +38,15 @@ from tondo.features.online.lmdb.cells import (
     write_to_head,
 )
 from tondo.features.online.sealing import damaged, sealed_cell
-from tondo.features.online.store import Cell, EntityKey, Found, Head, OnlineStore, Version
+from tondo.features.online.store import (
+    Cell,
+    EntityKey,
+    Found,
+    Head,
+    OnlineStore,
+    Version,
+    file_label,
+)
 
 HEAD_BYTES = 16 << 30
 """The maximum size of one partition's head. The file only takes the space that it needs."""
@@ -382,11 +389,6 @@ def _decoded(old: _State, key: bytes, raw: bytes) -> Entries | None:
 
 def _tail_file(path: Path) -> TailFile:
     return TailFile(path.name, path.stat().st_size, files.checksum_of(path))
-
-
-def file_label(view: str) -> str:
-    """How the names of a view's files begin, up to the first dot. Views may share a label."""
-    return re.sub(r"[^\w@-]", "_", view, flags=re.ASCII)[:80]
 
 
 def _file_name(version: Version, *parts: str) -> str:
