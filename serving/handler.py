@@ -108,7 +108,8 @@ class RequestHandler:
         if isinstance(error, NotFound) and not self.keys.covers(
             call.headers.get(b"authorization", b""), ""
         ):
-            error.hint = ""  # it may have the names of models that are not for this key
+            # The original may have the names of models that are not for this key.
+            error.hint = "Check the name, or ask its owner to run: tondo status"
         if not isinstance(error, TondoError):
             about = {"path": call.path, "status": status, **self._asked(call)}
             _log.error("request failed", exc_info=error, extra=about)

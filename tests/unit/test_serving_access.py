@@ -120,12 +120,13 @@ def test_a_limited_key_is_refused_on_every_other_route(replica: Any, tmp_path: P
 
 @pytest.mark.parametrize("kind", ["application/json", "application/x-ndjson"])
 def test_a_limited_key_learns_no_other_names(replica: Any, tmp_path: Path, kind: str) -> None:
-    """A model that is not served has no hint for it, which would name those that are."""
+    """It gets a general hint, because the usual one names the models that are served."""
     key = KeyFile(tmp_path / "keys.json", replica.clock).create("partner", ["models/lat"])
     replica.app.handler.keys = FileKeys(tmp_path / "keys.json", replica.clock)
     header = f"Bearer {key}".encode()
     status, _, body = replica.raw("/v1/models/lat/predict", kind, b"{}", authorization=header)
-    assert (status, json.loads(body)["hint"]) == (404, "")
+    hint = "Check the name, or ask its owner to run: tondo status"
+    assert (status, json.loads(body)["hint"]) == (404, hint)
 
 
 @pytest.mark.parametrize(
