@@ -47,7 +47,8 @@ def read_passes(path: Path) -> dict[str, Pass]:
         entries = json.loads(path.read_text()) if path.exists() else {}
     except json.JSONDecodeError as error:
         raise CheckoutError(
-            f"{path} is not valid JSON: {error}. Hint: after a merge conflict, keep either side."
+            f"{path} is not valid JSON: {error}. Hint: after a merge conflict, keep the side "
+            "with an empty digest, which records a failure, or else either side."
         ) from None
     return {name: Pass(**entry) for name, entry in entries.items()}
 
@@ -128,10 +129,10 @@ class Checkout:
         return next(ages, len(self._history))
 
     def revision(self) -> int:
-        """A number that grows with each commit."""
+        """A number that grows with each commit or merge."""
         if self._git("rev-parse", "--is-shallow-repository").strip() == "true":
             return int(self._git("log", "-1", "--format=%ct"))
-        return int(self._git("rev-list", "--count", "HEAD"))
+        return int(self._git("rev-list", "--first-parent", "--count", "HEAD"))
 
     @cached_property
     def _history(self) -> list[list[str]]:
