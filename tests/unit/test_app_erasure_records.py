@@ -34,7 +34,9 @@ def platform(tondo_home: Path) -> Platform:
     return made
 
 
-@pytest.mark.parametrize("row", [f"a,c1,1,{KEY},{AT},{AT}", f"a,c1,1,1.5,{KEY},{AT}"])
+@pytest.mark.parametrize(
+    "row", [f"a,c1,1,{KEY},{AT},{AT}", f"a,c1,1,1.5,{KEY},{AT}"], ids=["as a number", "as a time"]
+)
 def test_a_failed_ingest_leaves_no_value_in_the_home(
     platform: Platform, tondo: Tondo, tmp_path: Path, row: str
 ) -> None:
