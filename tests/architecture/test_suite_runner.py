@@ -268,7 +268,7 @@ def test_passes_of_neighbouring_suites_merge(repository):
 
 
 @pytest.mark.parametrize(
-    ("file", "hint"), [(RECORD, "keep either"), (".git/HEAD", "name the tests")]
+    ("file", "hint"), [(RECORD, "an empty digest"), (".git/HEAD", "name the tests")]
 )
 def test_an_unusable_checkout_gets_a_hint(repository, capsys, file, hint):
     """Not a traceback."""

@@ -277,7 +277,9 @@ def test_every_segment_has_its_own_reference(platform: Platform) -> None:
     stormy = {
         f"{name} of {segment}" for name in (KNOWN[0], "leg__dest") for segment in segments[1:]
     }
-    assert stormy <= set(found.evidence.drifted)
+    assert stormy <= {feature.name for feature in found.report.drifted}
+    # The evidence is stored with a retraining, so it names no key.
+    assert "leg__dest of one carrier" in found.evidence.drifted
     calm = check_drift(platform, "by_carrier", (minute(0), minute(1_200)), no_progress)
     assert calm.evidence.drifted == ()
 

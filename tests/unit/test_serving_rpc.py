@@ -114,7 +114,7 @@ def test_typed_contents_are_answered_in_kind(address: str) -> None:
     [
         ("late", ROWS, "Bearer other", "UNAUTHENTICATED", "An owner of the project"),
         ("lat", ROWS, "Bearer mine", "NOT_FOUND", "Did you mean late"),
-        ("lat", ROWS, "Bearer limited", "NOT_FOUND", "is not served$"),
+        ("lat", ROWS, "Bearer limited", "NOT_FOUND", "is not served. Check .* status$"),
         ("l" * 100_000, ROWS, "Bearer mine", "NOT_FOUND", "llll"),
         ("late", ROWS[:, :1], "Bearer mine", "INVALID_ARGUMENT", r"\[rows, 2\]"),
         ("late", np.zeros((10_001, 2), np.float32), "Bearer mine", "RESOURCE_EXHAUSTED", "10000"),
