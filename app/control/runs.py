@@ -27,7 +27,7 @@ def run_status(phase: str, message: str, now: int, detail: Mapping[str, Any]) ->
 
 
 def failure_detail(error: BaseException) -> dict[str, Any]:
-    """What the status of a failed run says about its error: whether a retry may succeed."""
+    """The status detail of a failed run, which says whether a retry may succeed."""
     return {"transient": True} if is_transient(error) else {}
 
 

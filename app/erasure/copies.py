@@ -26,7 +26,7 @@ _JOINED_LABEL = "label"
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """What a training set or run has from tables.
+    """The data that a training set or run copied from tables.
 
     ``origins`` are those of its tables that can have rows of the entity, and ``answers`` say whose
     keys its copied columns hold. ``families`` learned from it, and ``projects`` made it.
@@ -45,14 +45,14 @@ class Copies:
         self._platform, self._lineage = platform, lineage
 
     def of_set(self, folder: Path) -> Copy:
-        """What a training set has from tables."""
+        """The data that a training set copied from tables."""
         origins = origins_in(folder)
         families = {version.family for version in self._versions.get(folder.name, ())}
         guessed = {} if origins else self._guessed(folder / SPINE)
         return self._copy(origins, families, projects_that_made(folder), guessed)
 
     def of_run(self, folder: Path) -> Copy:
-        """What a run that learned from served features has from the table with its labels."""
+        """The data that a run trained on served features copied from its label table."""
         origins, served = origins_in(folder), folder / SERVED
         if not origins and served.exists():  # an earlier release made it
             columns = {name: name for name in schema_of(served).names}

@@ -3,7 +3,7 @@
 A column holds the entity's keys if a view, a join or a service looks the entity up by it. If
 another entity is looked up by it instead, it is that entity's. A column that nothing reads is the
 entity's if its project calls the entity's key by that name and has no other entity with such a key.
-A column that was copied from a table is the entity's if it is there, whoever reads the copy.
+A copied column belongs to the same entity as its original, whoever reads the copy.
 Everything else is undecided, and only the operator can decide it.
 """
 
@@ -147,7 +147,7 @@ class Lineage:
         projects: frozenset[str],
         copied: Answers | None = None,
     ) -> Verdict:
-        """The same for rows that one compiled plan made; it does not matter how old that is."""
+        """Like ``decide``, for rows produced by one compiled plan of any age."""
         current = [replace(use, is_current=True) for use in uses]
         return self.decide(place, current, projects, copied=copied)
 

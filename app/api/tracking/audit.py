@@ -23,7 +23,7 @@ _LOGGING = re.compile(
     r"|(POST|PATCH) /api/2\.0/mlflow/logged-models(/.*)?"
     r"|(POST|PUT) /api/2\.0/mlflow(-artifacts|/artifacts)/.*"
 )
-"""What a script sends many times as it runs. Every other write is recorded, also a future one."""
+"""Frequent writes that are not audited. All others are, including those that MLflow adds later."""
 _NOUNS = {
     "artifacts": "artifact",
     "experiments": "experiment",

@@ -123,7 +123,7 @@ class Tracking:
         async def replay() -> Message:
             return {"type": "http.request", "body": body, "more_body": False}
 
-        def recorded() -> list[Message]:  # in a thread, which goes on if the client hangs up
+        def recorded() -> list[Message]:  # in a thread, so it survives a disconnect
             with on_record(self._platform, *entry) as attempt:
                 messages = from_thread.run(self._answer, scope, replay)
                 note_answer(attempt, scope["path"], messages[0]["status"], _body(messages))
