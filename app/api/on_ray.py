@@ -17,6 +17,7 @@ from ray.serve.config import AutoscalingConfig
 from tondo.app.api.application import build_app
 from tondo.app.api.entrance import App, Receive, Scope, Send
 from tondo.app.api.problems import PREFIX
+from tondo.app.api.readiness import await_route
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.backup.standby import at_home
 from tondo.app.lifecycle.status import API
@@ -28,6 +29,7 @@ from tondo.features.ray_internals import listen_on_own_address
 
 _INTERVAL_S = 30.0
 """Ray takes 0.4 s of CPU time to write its metrics."""
+_START_TIMEOUT_S = 120.0
 _ON_DEMAND: Mapping[str, Any] = {
     "autoscaling_config": AutoscalingConfig(
         min_replicas=0, max_replicas=1, upscale_delay_s=0, downscale_delay_s=1e9
@@ -81,9 +83,10 @@ def _exported() -> Iterator[str]:
 
 
 def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
-    """Deploys the control API, without waiting until it answers.
+    """Deploys the control API, and waits until requests are routed to it.
 
-    On demand, its process starts with the first request, and then keeps running.
+    On demand, its process starts with the first request, and then keeps running. If it does not
+    start, that is only a warning, since it must not stop the predictions.
     """
     deployment = serve.deployment(
         name="Api",
@@ -101,3 +104,9 @@ def serve_api(cluster: Cluster, *, is_on_demand: bool) -> None:
         wait_for_ingress_deployment_creation=False,
         wait_for_applications_running=False,
     )
+    if not await_route(cluster.http, PREFIX, _START_TIMEOUT_S):
+        _log.warning(
+            "the control API is not available at %s after %g s. Run: tondo status",
+            cluster.http,
+            _START_TIMEOUT_S,
+        )
