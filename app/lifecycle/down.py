@@ -6,7 +6,6 @@ import contextlib
 import shutil
 import signal
 import threading
-import time
 from collections.abc import Callable
 
 import psutil
@@ -23,12 +22,11 @@ Report = Callable[[str, int, int], None]
 _STEPS = 3
 _GRACE_SECONDS = 15.0
 _POLL_SECONDS = 0.1
-_REPORT_SECONDS = 1.0
-"""The time in which every front door publishes its counts."""
+_LOG, _COUNTS = "the prediction log", "the counts of tondo slo"
 
 
 def down(platform: Platform, report: Report) -> str:
-    """Stops every process of the cluster; returns a one-line summary.
+    """Stops every process of the cluster; returns a summary, and warnings if records are missing.
 
     Raises Unavailable, naming the processes that did not stop.
     """
@@ -44,8 +42,13 @@ def down(platform: Platform, report: Report) -> str:
 
 def _stop(platform: Platform, cluster: Cluster, report: Report) -> str:
     report("finishing work in flight", 0, _STEPS)
-    if cluster.alive() and not is_starting(platform.home.ray_log, cluster):
-        _finish(cluster, platform)
+    is_running = cluster.alive() and not is_starting(platform.home.ray_log, cluster)
+    warnings = _finish(cluster, platform) if is_running else []
+    return "\n".join([_leave(platform, cluster, report), *warnings])
+
+
+def _leave(platform: Platform, cluster: Cluster, report: Report) -> str:
+    """Stops Ray if the platform started it; returns a one-line summary."""
     if not cluster.owned:
         platform.home.cluster.unlink(missing_ok=True)
         return f"down: left the cluster at {cluster.address}, which keeps running"
@@ -73,31 +76,43 @@ def await_stop(platform: Platform) -> None:
     raise Unavailable("Ray has ended unexpectedly", f"Read {platform.home.ray_log}.")
 
 
-def _finish(cluster: Cluster, platform: Platform) -> None:
-    """Stops answering, then flushes the logs and counts, and stops the control loop."""
+def _finish(cluster: Cluster, platform: Platform) -> list[str]:
+    """Stops answering, flushes the logs and counts, and stops the control loop.
+
+    Returns a warning for each kind of record that may be incomplete.
+    """
+    unsaved = [_LOG, _COUNTS]
     # In a thread, because connecting to a head that dies meanwhile blocks forever inside Ray.
-    request = threading.Thread(target=_ask_to_finish, args=[cluster, platform], daemon=True)
+    request = threading.Thread(
+        target=_ask_to_finish, args=[cluster, platform, unsaved.remove], daemon=True
+    )
     request.start()
     while request.is_alive() and cluster.alive():
         request.join(_POLL_SECONDS)
+    return [f"warning: the last requests may be missing from {record}" for record in unsaved]
 
 
-def _ask_to_finish(cluster: Cluster, platform: Platform) -> None:
+def _ask_to_finish(cluster: Cluster, platform: Platform, saved: Callable[[str], None]) -> None:
+    """No step that fails keeps the others from running. Calls ``saved`` for each full record."""
+    from tondo.app.control.level_ledger import LevelLedger
     from tondo.app.lifecycle.front_doors import read_last_counts
-    from tondo.app.lifecycle.plane_on_ray import finish
+    from tondo.app.lifecycle.plane_on_ray import add_replica_counts, finish
     from tondo.app.platform.jobs import stop_chores
     from tondo.serving.on_ray import end_other_services, stop_answering
 
     with contextlib.suppress(Exception):
         connected, places = connect(cluster), platform.settings.serving.places
+        levels, has_replica_counts = LevelLedger(platform.home.levels), False
         with contextlib.suppress(Exception):
             stop_answering(places)
-        reported = time.monotonic() + _REPORT_SECONDS
-        finish(connected, places, remove=not cluster.owned)
+        with contextlib.suppress(Exception):
+            has_replica_counts = add_replica_counts(platform, levels)
+        if finish(connected, places, remove=not cluster.owned):
+            saved(_LOG)
         with contextlib.suppress(Exception):
             end_other_services()
-        time.sleep(max(0.0, reported - time.monotonic()))
-        read_last_counts(platform)
+        if read_last_counts(platform, levels) and has_replica_counts:
+            saved(_COUNTS)
     with contextlib.suppress(Exception):
         if not cluster.owned:  # our own cluster's chores end with it
             stop_chores(cluster)

@@ -13,11 +13,13 @@ from tondo.features.durations import MINUTE
 from tondo.features.errors import DamagedData
 from tondo.serving.environment import observes_haproxy
 from tondo.serving.front_door import on_ray as doors
+from tondo.serving.front_door.last_reports import await_new_reports
 from tondo.serving.front_door.request_counts import deployed_in
 from tondo.serving.models.desired import load_state
 
 _ENDED = 10 * MINUTE
 """A report that is so much older than the newest one is removed once it has been read."""
+_LAST_REPORT_TIMEOUT_S = 15.0
 
 
 def counts_at_front_door() -> bool:
@@ -32,9 +34,11 @@ def publish_saved_state(platform: Platform) -> None:
             doors.publish_deployed(deployed_in(state))
 
 
-def read_last_counts(platform: Platform) -> None:
-    """Adds what the front doors have counted to the ledger, before they are stopped."""
-    LevelLedger(platform.home.levels).observe(doors.reports(), platform.clock.now())
+def read_last_counts(platform: Platform, levels: LevelLedger) -> bool:
+    """Adds the front doors' counts to the ledger; returns whether all of them were up to date."""
+    is_complete = await_new_reports(doors.reports, _LAST_REPORT_TIMEOUT_S)
+    levels.observe(doors.reports(), platform.clock.now())
+    return is_complete
 
 
 @dataclass(slots=True, eq=False)

@@ -71,6 +71,7 @@ from tondo.serving.models.desired import DesiredState, load_state
 
 _log = logging.getLogger("tondo.control")
 _STATUS_SECONDS = 5.0
+_FLUSH_SECONDS = 15.0
 _STANDBY_S = _PUBLISH_S = 60.0
 _FRONT_DOORS_S = 3.0
 _OFTEN = 20 * SECOND
@@ -216,13 +217,24 @@ class RayMaterializations:
 
 
 def read_outcomes(platform: Platform, levels: LevelLedger) -> None:
-    """Adds to the ledger what only replicas can count, which is everything without HAProxy."""
+    """Reads the replicas' counts. If they do not answer, the next reading catches up."""
+    add_replica_counts(platform, levels)
+
+
+def add_replica_counts(platform: Platform, levels: LevelLedger) -> bool:
+    """Adds to the ledger what only replicas can count, which is everything without HAProxy.
+
+    Returns whether they answered.
+    """
     places, is_direct = platform.settings.serving.places, counts_at_front_door()
-    reports = _answer(predictors.outcomes, places, _STATUS_SECONDS, is_direct) or []
+    reports = _answer(predictors.outcomes, places, _STATUS_SECONDS, is_direct)
+    if reports is None:
+        return False
     if is_direct:
         levels.add({report.id: report.counts for report in reports}, platform.clock.now())
     else:
         levels.observe(reports, platform.clock.now())
+    return True
 
 
 def _answer(ask: Callable[..., T], *arguments: Any) -> T | None:
@@ -428,10 +440,13 @@ def serving_is_up(places: Iterable[int]) -> bool:
     return all(n in applications and applications[n].status == "RUNNING" for n in names)
 
 
-def finish(connected: Any, places: Iterable[int], *, remove: bool) -> None:
-    """Flushes memory to disk; ``remove`` also stops our actors, if the cluster keeps running."""
-    with suppress(Exception):
-        predictors.flush_predictions(places, timeout_s=5.0)
+def finish(connected: Any, places: Iterable[int], *, remove: bool) -> bool:
+    """Flushes memory to disk; ``remove`` also stops our actors, if the cluster keeps running.
+
+    Returns whether the replicas have written their prediction logs. The other steps lose nothing
+    if they fail, since their work is picked up from the disk at the next start.
+    """
+    is_flushed = _answer(predictors.flush_predictions, places, _FLUSH_SECONDS) is not None
     for name in prediction_writers(connected):
         with suppress(Exception):
             writer = connected.get_actor(name, namespace=NAMESPACE)
@@ -445,6 +460,7 @@ def finish(connected: Any, places: Iterable[int], *, remove: bool) -> None:
         _remove(connected)
         with suppress(Exception):
             disown()
+    return is_flushed
 
 
 def make_way(connected: Any, platform: Platform) -> None:

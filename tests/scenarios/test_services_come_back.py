@@ -21,8 +21,11 @@ def test_services_come_back_after_a_crash(tmp_path):
                 experiments = client.post(search, json={"max_results": 1})
             return chat.status_code, experiments.status_code
 
-        for command in (["up"], ["llm", "start"], ["mlflow", "start"]):
-            platform.tondo(*command)
+        platform.tondo("up")
+        with platform.client() as client:
+            assert "/api" in client.get("/-/routes").json(), "up must wait for the control API"
+        for service in ("llm", "mlflow"):
+            platform.tondo(service, "start")
         wait_until(lambda: statuses() == (200, 200), 30, "both services answer")
 
         for process in platform.processes():  # as in a power cut
@@ -41,3 +44,4 @@ def test_services_come_back_after_a_crash(tmp_path):
         platform.tondo("mlflow", "stop")
         assert platform.tondo("up").splitlines()[1:] == ["started the GenAI Gateway"]
         wait_until(lambda: statuses() == (200, 404), 30, "only the gateway answers")
+        assert "warning" not in platform.tondo("down")

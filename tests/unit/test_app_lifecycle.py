@@ -211,7 +211,11 @@ def test_down_does_not_wait_for_a_head_that_dies(
         threading.Event().wait()
 
     monkeypatch.setattr("tondo.app.lifecycle.down.connect", connect)
-    assert down(platform, quiet) == "nothing to do: it had already stopped"
+    assert down(platform, quiet).splitlines() == [
+        "nothing to do: it had already stopped",
+        "warning: the last requests may be missing from the prediction log",
+        "warning: the last requests may be missing from the counts of tondo slo",
+    ]
     assert running_cluster(platform.home.cluster) is None
 
 

@@ -1,0 +1,32 @@
+"""Waits for the last counts of the front doors, before they are stopped."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+
+from tondo.features.durations import SECOND
+from tondo.serving.front_door.report import Report
+
+_RUNNING = 10 * SECOND
+"""A front door whose report is this close to the newest one is taken to be running."""
+_POLL_S = 0.05
+
+
+def await_new_reports(read: Callable[[], Sequence[Report]], timeout_s: float) -> bool:
+    """Waits until every running front door has reported the requests that ended before this call.
+
+    That takes two reports, since the next one may have been put together already. Times from
+    different machines are not compared with ours. Returns False on timeout.
+    """
+    deadline = time.monotonic() + timeout_s
+    reports = read()
+    newest = max((report.at for report in reports), default=0)
+    seen = {report.id: {report.at} for report in reports if report.at >= newest - _RUNNING}
+    while any(len(times) < 3 for times in seen.values()):
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(_POLL_S)
+        for report in read():
+            seen.get(report.id, set()).add(report.at)
+    return True
