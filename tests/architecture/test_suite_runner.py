@@ -562,6 +562,14 @@ def test_a_flaky_suite_becomes_affected(repository):
     assert repository.affected() == ["left"]
 
 
+def test_nothing_is_retried_with_extra_arguments(repository):
+    """A retry without them could pass where they make the test fail."""
+    test = "@pytest.mark.ray\ndef test_it(cluster): __import__('warnings').warn('rows dropped')"
+    repository.write("checks/test_left.py", HEADER + SLOW_SETUP + test)
+    assert repository.run("run", "left", "--pytest=-W error::UserWarning") == 1
+    assert repository.tries("test_it") == 1
+
+
 LEAKS_A_PROCESS = """
 @pytest.fixture
 def server():

@@ -178,7 +178,7 @@ class _Report:
             "filtered": self._filtered,
             "failed": {test: {"retryable": value} for test, value in self._retryable.items()},
             "passed": len(self._finished - self._skipped - self._retryable.keys()),
-            "skipped": sorted(self._skipped),
+            "skipped": sorted(self._skipped - self._retryable.keys()),
             "unfinished": max(0, session.testscollected - len(self._finished)),
             "fixtures": {name: round(s, 3) for name, s in self._fixtures.most_common()},
             "tests": {test: round(s, 3) for test, s in self._tests.most_common()},

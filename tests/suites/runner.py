@@ -95,16 +95,20 @@ def _run_tests(checkout: Checkout, suite: Suite, python: str, extra: Sequence[st
 
     failed = report["failed"]
     result = Result(suite.name, passed=report["passed"], skipped=len(report["skipped"]))
+    # Extra arguments may name other tests, so a retry could neither keep nor drop them.
+    may_retry = len(failed) <= MAX_RETRIED_TESTS and not extra
     for test, failure in failed.items():
-        if failure["retryable"] and len(failed) <= MAX_RETRIED_TESTS:
+        if failure["retryable"] and may_retry:
             print(f"\nRetrying alone, after a timeout: {test}", flush=True)
             retry = _pytest(checkout.root, suite, python, [test], f"{suite.name}-retry")
             if not retry["failed"] and retry["passed"]:
                 result.flaky.append(test)
                 continue
         result.failed.append(test)
-    if report["unfinished"] and not result.failed:
-        result.failed.append(f"pytest stopped early; tests not run: {report['unfinished']}")
+    if report["unfinished"]:
+        stopped = f"pytest stopped early; tests not run: {report['unfinished']}"
+        print(stopped, flush=True)
+        result.failed = result.failed or [stopped]
     if report.get("filtered") and not (extra or os.environ.get("PYTEST_ADDOPTS")):
         result.failed.append("an option in addopts, or a hook in a conftest.py, leaves tests out")
     if not (result.passed or result.failed or result.flaky or result.skipped):
