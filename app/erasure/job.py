@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import secrets
 import shlex
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from tondo.app.erasure import places
@@ -19,6 +21,7 @@ from tondo.app.erasure.places import Place
 from tondo.app.erasure.proof import key_hash, proof_of, write_proof
 from tondo.app.erasure.scope import Scope, scope_of
 from tondo.app.erasure.search import SHORTEST, Needles, search
+from tondo.app.erasure.sent_projects import sent_files_with_key
 from tondo.app.erasure.spared import spared_paths
 from tondo.app.erasure.survey import Survey, longer_keys, rows_outside, surveyed
 from tondo.app.errors import BadInput
@@ -40,6 +43,10 @@ _OUTSIDE = (
     "features, without keys",
     "features of other entities that include the erased events: unchanged until their views are "
     "materialized again",
+)
+_UPLOAD = (
+    ". The control API received or made this file, perhaps for another project, and removes it "
+    "after a day. Wait for that or remove it, then erase again"
 )
 
 
@@ -131,7 +138,8 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         first += [place for place in _cleaned(scope, advance)[0] if place.rows]
     again, survey = _cleaned(scope, advance)
     undecided = survey.undecided
-    searched, left = _searched(scope, advance)
+    sent = list(sent_files_with_key(scope))
+    searched, left = _searched(scope, advance, sent)
     copies, erased_copies = former_homes(scope.platform.home, scope.subject)
     left = [
         *(
@@ -144,6 +152,11 @@ def _erased(scope: Scope, advance: Advance, forget: Callable[[], None] | None) -
         *survey.unread,
         *places.joined_values(before),
         *packages_with_key(scope),
+        *(
+            f"{_masked(path, scope.subject)} was sent with a project for training, and may have "
+            "rows of the entity: remove the file or those rows, then erase again"
+            for path in sent
+        ),
         *copies,
         *left,
     ]
@@ -192,6 +205,12 @@ def _cleaned(scope: Scope, advance: Advance) -> tuple[list[Place], Survey]:
     return done, survey
 
 
+def _masked(path: Path, subject: Subject) -> Path:
+    """A path without the key, which the proof must not hold, in folders such as ``card=c7``."""
+    values = "|".join(re.escape(str(value)) for value in subject.values)
+    return Path(*(re.sub(f"(^|=)({values})($|\\.)", r"\1<key>\3", part) for part in path.parts))
+
+
 def _undecided_text(place: str) -> str:
     name = shlex.quote(place)
     return (
@@ -200,17 +219,21 @@ def _undecided_text(place: str) -> str:
     )
 
 
-def _searched(scope: Scope, advance: Advance) -> tuple[Data, list[str]]:
-    """A search of the home for the key, as data, and what remains according to it."""
+def _searched(scope: Scope, advance: Advance, named: Collection[Path]) -> tuple[Data, list[str]]:
+    """A search of the home for the key, and what remains beside the ``named`` files."""
     needles = Needles.of(scope.subject.values, scope.subject.key)
     if not needles:
         why = f"the key has no text of {SHORTEST} bytes or more, so matches could be coincidences"
         return {"done": False, "why": why}, []
-    root, spared = scope.platform.home.root, spared_paths(scope)
+    root, spared = scope.platform.home.root, {*spared_paths(scope), *named}
     done = search(root, needles, partial(advance, "search"), spared)
     if (done.found or done.unsure) and (longer := longer_keys(scope)):
         done = search(root, replace(needles, longer=longer), partial(advance, "search"), spared)
-    left = [f"{name}: still contains the key" for name in done.found]
+    uploads = scope.platform.home.work.relative_to(root)
+    left = [
+        f"{name}: still contains the key{_UPLOAD if Path(name).is_relative_to(uploads) else ''}"
+        for name in done.found
+    ]
     left += [
         f"{name}: has the key inside a longer text, and the search cannot tell whether that is "
         "another key; check the file, and remove it or the text"

@@ -218,3 +218,40 @@ def test_a_damaged_parquet_file_is_named(platform: Platform, tondo: Tondo, tmp_p
         ran = tondo(*erase())
         assert (ran.code, f"{path} is damaged" in ran.err) == (1, True), ran.err
         shutil.copy(tmp_path / "whole", path)
+
+
+SENT_FILES = {
+    "plain.csv": ("card,at\nc1,x\nc7,y\n", True),
+    "header.csv": ("Card;Amount\nc7;1,5\nc1;2,5\n", True),
+    "rows.ndjson": ('{"card": "c7"}\n', True),
+    "torn.json": ('[{"card": "c7"}, {"card', True),
+    "card=c7/part.csv": ("amount\n1\n", True),
+    "longer.csv": ("card,at\nc77,x\n", False),
+    "other_column.csv": ("card,seat\nc1,c7\n", False),
+    "torn_without.json": ('[{"card": "c77"}, {"card', False),
+    "requirements.txt": ("numpy>=2\n", False),
+    "model.py": ("SEAT = 'c7'\n", False),
+}
+
+
+def test_data_files_that_were_sent_for_training_are_named(platform, tondo):
+    """The key is too short for the search of the home. Another project's files are not read."""
+    apply(platform, "ann", FeatureService("svc", [TAPPING]))
+    apply(platform, "ann", make("ModelFamily", "m", {"service": "svc"}))
+    apply(platform, "bob", make("ModelFamily", "theirs", {"service": "none"}))
+    for family in ("m", "theirs"):
+        for name, (content, _) in SENT_FILES.items():
+            path = platform.home.training / f"{family}-20131101-120000-abcd" / "project" / name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(content)
+    project = platform.home.training / "m-20131101-120000-abcd" / "project"
+    with_key = [project / name for name, (_, has_key) in SENT_FILES.items() if has_key]
+
+    ran = tondo(*erase("c7"))
+    named = [line.partition(" was sent")[0] for line in ran.data["left"]]
+    assert ran.code == 1
+    assert named == [str(path).replace("=c7", "=<key>") for path in sorted(with_key)]
+
+    for path in with_key:
+        path.unlink()
+    assert tondo(*erase("c7")).code == 0

@@ -1,0 +1,78 @@
+"""Finds the key in the data files of projects that were sent for training.
+
+These are a user's files, which the model's code may read, so they are named but not rewritten.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import chain, product
+from pathlib import Path
+
+import pyarrow.compute as pc
+
+from tondo.app.erasure.scope import Scope
+from tondo.app.errors import BadInput
+from tondo.app.models.model_files import sent_for
+from tondo.features.reading.files import DataFile, data_file, file_digest
+from tondo.features.reading.format import Format
+from tondo.features.reading.table import WholeFiles
+from tondo.features.subject import Subject
+
+
+def sent_files_with_key(scope: Scope) -> Iterator[Path]:
+    """The data files with rows of the entity, in the runs of projects that use it."""
+    verdicts = map(scope.lineage.table, scope.lineage.tables)
+    columns = chain(scope.subject.columns, *(verdict.erased for verdict in verdicts))
+    subject = scope.subject.within(columns)
+    known: dict[tuple[str, str, str], bool] = {}  # most runs are sent the same files
+    for file in _data_files(scope):
+        content = file.name, repr(file.folders), file_digest(file.path)
+        if content not in known:
+            known[content] = _has_key(file, subject)
+        if known[content]:
+            yield file.path
+
+
+def _data_files(scope: Scope) -> Iterator[DataFile]:
+    for run, verdict in scope.runs():
+        project = sent_for(scope.platform, run.name)
+        if project is None or (verdict.projects and verdict.projects.isdisjoint(scope.users)):
+            continue
+        for path in sorted(filter(Path.is_file, project.rglob("*"))):
+            try:
+                yield data_file(path)
+            except BadInput:  # code, or another kind of file that holds no table
+                continue
+
+
+def _has_key(file: DataFile, subject: Subject) -> bool:
+    try:
+        table = WholeFiles.of([file], {}, Format())
+        subject = _as_spelled(subject, table.schema.names)
+        return any(pc.any(subject.rows_of(rows)).as_py() for rows in table.tables())
+    except BadInput:
+        return _may_have_key(file, subject)
+
+
+def _as_spelled(subject: Subject, header: Sequence[str]) -> Subject:
+    """The subject in the columns of a file, whose header may say ``Customer ID``."""
+
+    def spellings(name: str) -> list[str]:
+        return [column for column in header if _plain(column) == _plain(name)]
+
+    return subject.within(chain(*(product(*map(spellings, names)) for names in subject.columns)))
+
+
+def _may_have_key(file: DataFile, subject: Subject) -> bool:
+    """Whether a file that cannot be read as a table may hold the key."""
+    if file.compression or file.kind not in ("csv", "json"):
+        return True
+    content = file.path.read_bytes()
+    words = (re.escape(str(value).encode()) for value in subject.values)
+    return all(re.search(rb"(?<![\w.])%b(?![\w.])" % word, content) for word in words)
+
+
+def _plain(name: str) -> str:
+    return re.sub(r"[\W_]", "", name).casefold()
