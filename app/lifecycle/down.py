@@ -95,7 +95,7 @@ def _finish(cluster: Cluster, platform: Platform) -> list[str]:
 def _ask_to_finish(cluster: Cluster, platform: Platform, saved: Callable[[str], None]) -> None:
     """No step that fails keeps the others from running. Calls ``saved`` for each full record."""
     from tondo.app.control.level_ledger import LevelLedger
-    from tondo.app.lifecycle.front_doors import read_last_counts
+    from tondo.app.lifecycle.front_doors import has_reporting_doors, read_last_counts
     from tondo.app.lifecycle.plane_on_ray import add_replica_counts, finish
     from tondo.app.platform.jobs import stop_chores
     from tondo.serving.on_ray import end_other_services, stop_answering
@@ -106,7 +106,7 @@ def _ask_to_finish(cluster: Cluster, platform: Platform, saved: Callable[[str], 
         with contextlib.suppress(Exception):
             stop_answering(places)
         with contextlib.suppress(Exception):
-            has_replica_counts = add_replica_counts(platform, levels)
+            has_replica_counts = add_replica_counts(platform, levels, has_reporting_doors())
         if finish(connected, places, remove=not cluster.owned):
             saved(_LOG)
         with contextlib.suppress(Exception):

@@ -27,6 +27,11 @@ def counts_at_front_door() -> bool:
     return haproxy_binary() is not None and observes_haproxy(os.environ)
 
 
+def has_reporting_doors() -> bool:
+    """Like ``counts_at_front_door``, for a command, which lacks the cluster's environment."""
+    return bool(doors.reports())
+
+
 def publish_saved_state(platform: Platform) -> None:
     """Tells the front doors what is deployed, according to the file that replicas start from."""
     with suppress(DamagedData):  # the replicas report it

@@ -218,19 +218,19 @@ class RayMaterializations:
 
 def read_outcomes(platform: Platform, levels: LevelLedger) -> None:
     """Reads the replicas' counts. If they do not answer, the next reading catches up."""
-    add_replica_counts(platform, levels)
+    add_replica_counts(platform, levels, counts_at_front_door())
 
 
-def add_replica_counts(platform: Platform, levels: LevelLedger) -> bool:
+def add_replica_counts(platform: Platform, levels: LevelLedger, has_front_door: bool) -> bool:
     """Adds to the ledger what only replicas can count, which is everything without HAProxy.
 
     Returns whether they answered.
     """
-    places, is_direct = platform.settings.serving.places, counts_at_front_door()
-    reports = _answer(predictors.outcomes, places, _STATUS_SECONDS, is_direct)
+    places = platform.settings.serving.places
+    reports = _answer(predictors.outcomes, places, _STATUS_SECONDS, has_front_door)
     if reports is None:
         return False
-    if is_direct:
+    if has_front_door:
         levels.add({report.id: report.counts for report in reports}, platform.clock.now())
     else:
         levels.observe(reports, platform.clock.now())
