@@ -120,8 +120,9 @@ def test_a_home_moves_to_servers_and_back(
         monkeypatch.delenv(name)
     tondo("models", "label", "shop.returned", "team=eta")  # converts the registry
     tondo("keys", "create", "new")
-    before = told()
     assert "not set" in tondo("transfer", "servers").err
+    before = told()
+    assert before[-1][-1]["action"] == "transfer failed"
     for name, value in servers.items():
         monkeypatch.setenv(name, value)
     ran = tondo("transfer", "servers")
