@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.ownership import OwnershipHistory
 from tondo.app.control.service import KEY
@@ -15,6 +17,8 @@ from tondo.serving.web.project_keys import project_of_key
 
 _BY_ACTOR = ("Job/", f"{KEY}/", "Prompt/", "Work/")
 """Subjects that may not say which project they are in. Callers see their own such entries."""
+_REQUEST = re.compile(r"Access/(?:/v1|/v2)/((?:models|features|sources)/[^/]+)")
+"""The subject of a refused request to the prediction service, with what it asked for."""
 
 
 def visible_entries(platform: Platform, who: Identity, entries: list[Data]) -> list[Data]:
@@ -34,6 +38,11 @@ def visible_entries(platform: Platform, who: Identity, entries: list[Data]) -> l
         at, subject = read_moment(entry["at"]), entry["subject"]
         if subject.startswith(_BY_ACTOR) and entry["actor"] == who.name and at >= exists_since:
             return True
+        if request := _REQUEST.match(subject):
+            # Only for the project's own keys, since the names of others are not its business.
+            project = history.project_at(request[1], at)
+            is_own_key = entry["actor"].startswith(f"key:{project}/")
+            return bool(project) and is_own_key and who.may(Role.OWNER, project)
         project = _project_of(history, subject, at)
         role = Role.OWNER if subject.startswith(f"{KEY}/") else Role.VIEWER
         return bool(project) and who.may(role, project)

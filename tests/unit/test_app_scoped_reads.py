@@ -31,6 +31,7 @@ from tondo.app.operations.declaring import Scope
 from tondo.app.operations.project_status import findings, visible_rows
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import SUBJECTS
+from tondo.app.platform.change_record import put_on_record
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import TABLE_PROJECT
 from tondo.app.store.prediction_table import LakePredictions
@@ -128,6 +129,22 @@ def test_lines_and_audit_entries_stay_with_the_project_that_had_the_name(
         assert [row["text"] for row in rows] == texts
         assert (warning["node"], "did not answer" in warning["text"]) == ("n2", True)
         assert [row["action"] for row in teams.get(who, "/audit", of="Deployment/fraud")] == actions
+
+
+def test_owners_see_the_refused_requests_of_their_own_keys(teams: TwoProjects) -> None:
+    """Nobody learns the name of another project's key, or that another project has a name."""
+    own, foreign = "/v1/sources/payments/events", "/v1/sources/garden.payments/events"
+    for actor in ("key:shop/app", "key:garden/app"):
+        for path in (own, foreign):
+            put_on_record(teams.platform, "Access", path, "refuse", actor=actor)
+
+    def refusals(who: str) -> list[tuple[str, str]]:
+        rows = teams.get(who, "/audit")
+        return [(row["actor"], row["subject"]) for row in rows if row["action"] == "refuse"]
+
+    assert refusals("owner-shop") == [("key:shop/app", f"Access/{own}")]
+    assert refusals("owner-garden") == [("key:garden/app", f"Access/{foreign}")]
+    assert refusals(SHOP) == []
 
 
 def test_status_and_doctor_show_the_own_project(teams: TwoProjects) -> None:
