@@ -6,8 +6,9 @@ Arguments and results are JSON-able data, so that the call is the same in both c
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from tondo.app.control.catalog import Catalog, Delete, Put
@@ -42,6 +43,7 @@ class ControlService:
     catalog: Catalog
     gallery: Gallery
     sizes: Sizes
+    _recording_run: threading.Lock = field(default_factory=threading.Lock, init=False, repr=False)
 
     def ask(self, command: str, arguments: Mapping[str, Any]) -> Any:
         """Runs one command and returns its result. Raises BadInput for an unknown command."""
@@ -199,7 +201,14 @@ class ControlService:
 
     def record_run(self, name: str, spec: Data, status: Data, project: str = "") -> Data:
         """Writes a run with its status."""
-        return document_of(record(self.catalog, name, spec, status_from(status), project))
+        with self._recording_run:
+            return document_of(record(self.catalog, name, spec, status_from(status), project))
+
+    def accept_run(self, name: str, spec: Data, status: Data) -> None:
+        """Writes a run whose job was just submitted, unless the job has done so already."""
+        with self._recording_run:
+            if self.catalog.find("Run", name) is None:
+                record(self.catalog, name, spec, status_from(status))
 
     def record_check(
         self, name: str, status: Data, rules: Mapping[str, Sequence[Any]] | None = None

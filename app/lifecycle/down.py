@@ -26,7 +26,7 @@ _LOG, _COUNTS = "the prediction log", "the counts of tondo slo"
 
 
 def down(platform: Platform, report: Report) -> str:
-    """Stops every process of the cluster; returns a summary, and warnings if records are missing.
+    """Stops every process of the cluster; returns a summary, and any warnings.
 
     Raises Unavailable, naming the processes that did not stop.
     """
@@ -79,25 +79,33 @@ def await_stop(platform: Platform) -> None:
 def _finish(cluster: Cluster, platform: Platform) -> list[str]:
     """Stops answering, flushes the logs and counts, and stops the control loop.
 
-    Returns a warning for each kind of record that may be incomplete.
+    Returns warnings about records that may be incomplete, and jobs that will be interrupted.
     """
-    unsaved = [_LOG, _COUNTS]
+    unsaved, open_jobs = [_LOG, _COUNTS], list[str]()
     # In a thread, because connecting to a head that dies meanwhile blocks forever inside Ray.
     request = threading.Thread(
-        target=_ask_to_finish, args=[cluster, platform, unsaved.remove], daemon=True
+        target=_ask_to_finish, args=[cluster, platform, unsaved.remove, open_jobs], daemon=True
     )
     request.start()
     while request.is_alive() and cluster.alive():
         request.join(_POLL_SECONDS)
-    return [f"warning: the last requests may be missing from {record}" for record in unsaved]
+    warnings = [f"the last requests may be missing from {record}" for record in unsaved]
+    if open_jobs:
+        warnings.append(f"these jobs were interrupted, and will not resume: {', '.join(open_jobs)}")
+    return [f"warning: {warning}" for warning in warnings]
 
 
-def _ask_to_finish(cluster: Cluster, platform: Platform, saved: Callable[[str], None]) -> None:
-    """No step that fails keeps the others from running. Calls ``saved`` for each full record."""
+def _ask_to_finish(
+    cluster: Cluster, platform: Platform, saved: Callable[[str], None], open_jobs: list[str]
+) -> None:
+    """Calls ``saved`` for each complete record, and adds the jobs that end with Ray to the list.
+
+    A step that fails does not keep the others from running.
+    """
     from tondo.app.control.level_ledger import LevelLedger
     from tondo.app.lifecycle.front_doors import has_reporting_doors, read_last_counts
     from tondo.app.lifecycle.plane_on_ray import add_replica_counts, finish
-    from tondo.app.platform.jobs import stop_chores
+    from tondo.app.platform.jobs import open_user_jobs, stop_chores
     from tondo.serving.on_ray import end_other_services, stop_answering
 
     with contextlib.suppress(Exception):
@@ -114,7 +122,9 @@ def _ask_to_finish(cluster: Cluster, platform: Platform, saved: Callable[[str], 
         if read_last_counts(platform, levels) and has_replica_counts:
             saved(_COUNTS)
     with contextlib.suppress(Exception):
-        if not cluster.owned:  # our own cluster's chores end with it
+        if cluster.owned:  # all its jobs end with it
+            open_jobs += open_user_jobs(cluster)
+        else:
             stop_chores(cluster)
     with contextlib.suppress(Exception):
         disconnect()

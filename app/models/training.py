@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from tondo.app.access.roles import Identity, caller
-from tondo.app.control.runs import FAILED, failure_detail, run_status
+from tondo.app.control.documents import status_data
+from tondo.app.control.runs import FAILED, PENDING, failure_detail, run_status
 from tondo.app.errors import (
     AppError,
     BadInput,
@@ -93,6 +95,20 @@ def start(platform: Platform, request: RunRequest) -> None:
         refuse_over_quota(platform, request.family, request.run_id)
         keep_request(folder, replace(request, by=request.by or whoami()))
         jobs.submit(cluster, job, [str(folder)], about, module=_JOB, variables=variables)
+    _record_pending(platform, request)
+
+
+def _record_pending(platform: Platform, request: RunRequest) -> None:
+    """Records a submitted run, so that it fails visibly if its job never gets to start."""
+    with platform.catalog() as catalog:
+        if catalog.find("Run", request.run_id) is not None:  # as for schedules and retries
+            return
+    detail = {"by": request.by or whoami()}
+    status = run_status(PENDING, "waiting for its job to start", platform.clock.now(), detail)
+    run = {"name": request.run_id, "spec": request.spec(job_of(request.run_id))}
+    # The job is submitted, so an error would wrongly tell the caller that nothing was started.
+    with suppress(Unavailable), control(platform, f"tondo train {request.family}") as commands:
+        commands.ask("accept_run", {**run, "status": status_data(status)})
 
 
 def _identity_variables(platform: Platform, request: RunRequest) -> dict[str, str]:

@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.quotas import WINDOW, Used, deployments_of, quotas_of, spent, used
 from tondo.app.control.resources import Resource, Status, Stored
-from tondo.app.control.runs import OPEN
+from tondo.app.control.runs import OPEN, PENDING
 from tondo.app.control.specs import QuotaSpec
 from tondo.app.errors import QuotaUsedUp
 from tondo.app.models.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
@@ -164,9 +164,12 @@ def _open_trainings(
     Slots and jobs count from their start, which is seconds before their runs are on record.
     """
     yield from held_slots(platform.home)
+    is_down = platform.cluster() is None
     for run in catalog.in_phase("Run", *OPEN):
         # While the platform is down, nothing records the end of a run that was killed.
-        if not has_exited(platform.home.training / run.resource.name):
+        folder = platform.home.training / run.resource.name  # created when its job is submitted
+        has_lost_job = is_down and run.status.phase == PENDING and folder.exists()
+        if not (has_lost_job or has_exited(folder)):
             yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
     for id, about in open_jobs.items():
         if (name := id.removeprefix(job_of(""))) != id:

@@ -155,6 +155,11 @@ def open_metadata(cluster: Cluster) -> Mapping[str, Mapping[str, str]]:
     return {str(job.submission_id): job.metadata or {} for job in jobs if job.submission_id}
 
 
+def open_user_jobs(cluster: Cluster) -> list[str]:
+    """The ids of the trainings and of users' jobs that have not ended."""
+    return sorted(job for job, metadata in open_metadata(cluster).items() if _CHORE not in metadata)
+
+
 def stop_chores(cluster: Cluster) -> None:
     """Stops the running chores; a later run does the rest of their work."""
     with _asking(cluster, "its chores") as jobs:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -22,7 +23,10 @@ from tondo.app import cli
 from tondo.app.api.application import build_app
 from tondo.app.api.callers import Callers
 from tondo.app.control.catalog import Put
+from tondo.app.control.documents import status_data
 from tondo.app.control.resources import make
+from tondo.app.control.runs import run_status
+from tondo.app.control.service import ControlService
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
 from tondo.app.models import training
 from tondo.app.models.request import RunRequest
@@ -31,6 +35,7 @@ from tondo.app.platform.change_record import recorded_changes
 from tondo.app.platform.client import whoami
 from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.platform.jobs import open_user_jobs
 from tondo.app.platform.settings import SUBMITTER_VARIABLE, load_settings
 from tondo.app.platform.submitters import Delegate, job_token, submitter_for, variables_for
 from tondo.app.surface import session
@@ -112,7 +117,15 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         settings, home = platform.settings.model_dump(mode="json"), str(platform.home.root)
         cluster = Cluster("x", "", dashboard, home, settings, me.pid, me.create_time(), http=url)
         write_cluster(platform.home.cluster, cluster)
+        monkeypatch.setattr(training, "control", _control_in_this_process)
         yield World(platform, project, url, jobs, monkeypatch)
+
+
+@contextmanager
+def _control_in_this_process(platform: Platform, who: str) -> Iterator[ControlService]:
+    """Stands in for the control actor."""
+    with platform.catalog_writer(who) as catalog, platform.gallery_writer(who) as gallery:
+        yield ControlService(catalog, gallery, platform.table_sizes)
 
 
 def _without_ray(world: World) -> None:
@@ -264,6 +277,29 @@ def test_a_trainings_code_acts_as_whoever_started_it(world: World, by: str) -> N
     world.enter(next(iter(world.jobs)))
     me = world.ask(job_token(), "GET", "/api/v1/me").json()
     assert me == {"name": by, "roles": {"shop": "developer"}}
+
+
+def test_a_run_whose_job_never_starts_is_shown_as_failed(world: World) -> None:
+    """It is on record once it is accepted, and does not keep its place in the quota."""
+    world.put("Quota", "one", {"given": "*", "trainings": 1})
+    bob = python_api.connect(world.url, world.key("bob", "developer"))
+    name = bob.start_training(FAMILY, {})
+    assert (bob.run(name)["phase"], bob.run(name)["by"]) == ("Pending", "key:bob")
+    assert open_user_jobs(world.platform.cluster()) == [f"train-{name}"]
+    assert TrainingQuotas(world.platform).over(FAMILY)
+
+    _without_ray(world)
+    assert bob.run(name)["phase"] == "Failed"
+    assert not TrainingQuotas(world.platform).over(FAMILY)
+
+
+def test_accepting_a_run_never_undoes_what_its_job_has_recorded(world: World) -> None:
+    """The job may be faster than the process that submitted it."""
+    run = {"name": "r", "spec": RunRequest(FAMILY, {}).spec("train-r")}
+    with _control_in_this_process(world.platform, "a test") as commands:
+        for command, phase in (("record_run", "Running"), ("accept_run", "Pending")):
+            commands.ask(command, {**run, "status": status_data(run_status(phase, "", 1, {}))})
+        assert commands.catalog.get("Run", "r").status.phase == "Running"
 
 
 def test_a_job_lends_its_place_in_the_quota_to_one_training(world: World) -> None:
