@@ -16,6 +16,7 @@ from tondo.app.control.progress import IN_STAGE
 from tondo.app.control.retries import backoff
 from tondo.app.control.specs import ExperimentSpec
 from tondo.app.control.trials import RUNNING
+from tondo.app.errors import Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import Home
 from tondo.app.platform.job_outcomes import Outcome
@@ -26,9 +27,11 @@ from tondo.app.platform.job_records import (
     read_records,
     write_record,
 )
-from tondo.features.durations import MINUTE
+from tondo.app.platform.jobs import chores_started_before
+from tondo.features.durations import HOUR, MINUTE
 
 _RETRY, _LONGEST_PAUSE = MINUTE, 30 * MINUTE
+_STUCK_HOURS = 6
 
 
 class _Work(NamedTuple):
@@ -122,6 +125,19 @@ class BackgroundJobs:
         if stored is None or stored.status.phase != RUNNING:
             return False
         return bool(ExperimentSpec.model_validate(stored.resource.spec).adapt)
+
+
+def check_for_stuck_jobs(platform: Platform) -> None:
+    """Raises Unavailable while a background job of any kind has been running for too long.
+
+    Only one job of a kind runs at a time, so one that hangs holds up the work of all projects.
+    """
+    cluster, before = platform.cluster(), platform.clock.now() - _STUCK_HOURS * HOUR
+    if cluster is not None and (stuck := chores_started_before(cluster, before)):
+        raise Unavailable(
+            f"the job {stuck[0]} has been running for over {_STUCK_HOURS} hours, and holds up "
+            f"others of its kind. If it hangs, run: ray job stop {stuck[0]}"
+        )
 
 
 def job_alerts(home: Home) -> Iterator[Alert]:

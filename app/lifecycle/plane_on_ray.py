@@ -28,7 +28,7 @@ from tondo.app.control.progress import Replica, Slot
 from tondo.app.control.service_levels import WINDOW, is_spent
 from tondo.app.errors import Unavailable
 from tondo.app.lifecycle.alerting import Alerting
-from tondo.app.lifecycle.background_jobs import BackgroundJobs
+from tondo.app.lifecycle.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.lifecycle.chores import Adaptations, Chores, Monitors, Rollouts, end_lost_runs
 from tondo.app.lifecycle.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
 from tondo.app.lifecycle.head import haproxy_binary
@@ -145,6 +145,7 @@ def _chores(
             "AdaptExperiment": (_OFTEN, adaptations),
             "CheckRollout": (MINUTE, Rollouts(catalog, clock, partial(jobs.start, "rollout"))),
             "RetryJob": (_OFTEN, jobs),
+            "WatchJobs": (5 * MINUTE, partial(check_for_stuck_jobs, platform)),
             "BeginRun": (_OFTEN, schedules),
             "RetryRun": (_OFTEN, TrainingRetries(platform, catalog, partial(begin_once, platform))),
             "Materialize": (_OFTEN, ViewSchedules(catalog, clock, RayMaterializations(ray_jobs))),

@@ -160,6 +160,18 @@ def open_user_jobs(cluster: Cluster) -> list[str]:
     return sorted(job for job, metadata in open_metadata(cluster).items() if _CHORE not in metadata)
 
 
+def chores_started_before(cluster: Cluster, at: int) -> list[str]:
+    """The ids of the chores that were submitted before a time (UTC µs), and have not ended."""
+    return sorted(
+        str(job.submission_id)
+        for job in _listed(cluster)
+        if _CHORE in (job.metadata or {})
+        and job.status.value not in _ENDED
+        and job.start_time is not None
+        and job.start_time * 1_000 < at
+    )
+
+
 def stop_chores(cluster: Cluster) -> None:
     """Stops the running chores; a later run does the rest of their work."""
     with _asking(cluster, "its chores") as jobs:

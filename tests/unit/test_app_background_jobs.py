@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, get_args
 
 import pytest
@@ -12,14 +13,15 @@ from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
 from tests.unit.test_app_alert_hints import assert_runs, commands_in
 from tondo.app import cli
+from tondo.app.control.alerts import failure_of
 from tondo.app.control.resources import Status
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.lifecycle.background_jobs import BackgroundJobs, job_alerts
+from tondo.app.lifecycle.background_jobs import BackgroundJobs, check_for_stuck_jobs, job_alerts
 from tondo.app.platform import entry_point
-from tondo.app.platform.compose import open_platform
+from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_outcomes import Outcome
 from tondo.app.platform.job_records import JobKind, JobRecord, read_records, write_record
-from tondo.features.durations import MINUTE
+from tondo.features.durations import HOUR, MINUTE
 
 SUBJECTS = {"experiment": "trial", "rollout": "fraud"}
 STOPPED = Outcome("the platform stopped", transient=True, was_stopped=True)
@@ -138,3 +140,32 @@ def test_only_a_background_job_has_an_exit_code_for_transient_errors(
     with pytest.raises(SystemExit) as ended:
         cli.main()
     assert ended.value.code == code
+
+
+@pytest.mark.parametrize(
+    ("metadata", "status", "hours", "is_stuck"),
+    [
+        ({"chore": "yes"}, "RUNNING", 7, True),
+        ({"chore": "yes"}, "PENDING", 7, True),
+        ({"chore": "yes"}, "RUNNING", 5, False),
+        ({"chore": "yes"}, "STOPPED", 7, False),
+        ({"project": "shop"}, "RUNNING", 7, False),
+    ],
+)
+def test_a_job_that_hangs_is_reported(tondo_home, monkeypatch, metadata, status, hours, is_stuck):
+    """The command that stops it survives in the alert's text. Users' jobs may take any time."""
+    platform = open_platform()
+    job = SimpleNamespace(
+        submission_id="materialize-buying",
+        metadata=metadata,
+        status=SimpleNamespace(value=status),
+        start_time=(platform.clock.now() - hours * HOUR) // 1_000,  # Ray counts milliseconds
+    )
+    monkeypatch.setattr(Platform, "cluster", lambda self: object())
+    monkeypatch.setattr("tondo.app.platform.jobs._listed", lambda cluster: [job])
+    if not is_stuck:
+        check_for_stuck_jobs(platform)
+        return
+    with pytest.raises(Unavailable) as caught:
+        check_for_stuck_jobs(platform)
+    assert failure_of(caught.value).why.endswith("run: ray job stop materialize-buying")
