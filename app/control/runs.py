@@ -15,7 +15,7 @@ PENDING, RUNNING, SUCCEEDED = "Pending", "Running", "Succeeded"
 UNCHANGED, FAILED, CANCELLED = "Unchanged", "Failed", "Cancelled"
 OPEN = (PENDING, RUNNING)
 """The phases of a run that is not over yet."""
-LOST = "its process ended without a result: it was killed, or its machine went down"
+LOST = "its process ended without a result: it was killed, or the platform went down"
 
 
 def run_status(phase: str, message: str, now: int, detail: Mapping[str, Any]) -> Status:

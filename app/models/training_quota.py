@@ -11,7 +11,7 @@ from fnmatch import fnmatchcase
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.quotas import WINDOW, Used, deployments_of, quotas_of, spent, used
 from tondo.app.control.resources import Resource, Status, Stored
-from tondo.app.control.runs import OPEN, PENDING
+from tondo.app.control.runs import OPEN, PENDING, SUCCEEDED, UNCHANGED
 from tondo.app.control.specs import QuotaSpec
 from tondo.app.errors import QuotaUsedUp
 from tondo.app.models.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
@@ -172,8 +172,18 @@ def _open_trainings(
         if not (has_lost_job or has_exited(folder)):
             yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
     for id, about in open_jobs.items():
-        if (name := id.removeprefix(job_of(""))) != id:
+        if (name := id.removeprefix(job_of(""))) != id and not _has_ended(platform, catalog, name):
             yield Slot(name, about.get("model") or family_of(name), about.get(jobs.PARENT, ""))
+
+
+def _has_ended(platform: Platform, catalog: Catalog, name: str) -> bool:
+    """Whether a run is over although its job, which takes a few more seconds to exit, is not."""
+    run = catalog.find("Run", name)
+    if run is None or run.status.phase in OPEN:
+        return False
+    # A search that was interrupted can be resumed under the same id.
+    is_search = (platform.home.training / name / "search").exists()
+    return run.status.phase in (SUCCEEDED, UNCHANGED) or not is_search
 
 
 def _with_hours(platform: Platform, run: Stored) -> Stored:

@@ -293,6 +293,19 @@ def test_a_run_whose_job_never_starts_is_shown_as_failed(world: World) -> None:
     assert not TrainingQuotas(world.platform).over(FAMILY)
 
 
+@pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
+def test_a_run_that_has_ended_frees_its_place_at_once(world: World, phase: str) -> None:
+    """Its job is still exiting when the caller starts the next training."""
+    world.put("Quota", "one", {"given": "*", "trainings": 1})
+    bob = python_api.connect(world.url, world.key("bob", "developer"))
+    name = bob.start_training(FAMILY, {})
+    with pytest.raises(Conflict, match="1 of 1"):
+        bob.start_training(FAMILY, {})
+    with world.platform.catalog_writer("a test") as catalog:
+        catalog.set_status("Run", name, run_status(phase, "", 1, {}))
+    assert bob.start_training(FAMILY, {}) != name
+
+
 def test_accepting_a_run_never_undoes_what_its_job_has_recorded(world: World) -> None:
     """The job may be faster than the process that submitted it."""
     run = {"name": "r", "spec": RunRequest(FAMILY, {}).spec("train-r")}
