@@ -21,6 +21,7 @@ from tondo.serving.monitoring.input_counts import Watch
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.columns import ReadTexts
 from tondo.training.package.many_rows import PrepareMany
+from tondo.training.package.own_code.process import CodeFailed
 
 _FEW = 32
 """Up to so many rows are scored so quickly that checking the deadline is not worthwhile."""
@@ -117,8 +118,10 @@ class LoadedModel:
     check: Check | None = None
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
-        """The runtime's scores of a matrix."""
+        """The runtime's scores of a matrix. Raises CodeFailed if own code gives invalid ones."""
         scores = self.runtime.predict(matrix)
+        if self.kinds and (why := self.answer.why_invalid(scores)):
+            raise CodeFailed(why)
         self.watch(matrix, scores)
         return scores
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
+import numpy as np
 import pytest
 
 from tests.learnable_flights import START, flights_plan
@@ -16,6 +19,8 @@ from tondo.serving.inputs.degradation import NONE, degradation_of
 from tondo.serving.models.model import Scored
 from tondo.serving.prediction_logs.buffer import BufferedLog, table_name
 from tondo.serving.prediction_logs.records import Entry
+from tondo.training.package.answer import Answer
+from tondo.training.package.own_code.process import CodeFailed
 
 OUTPUTS = [output.column for output in flights_plan().outputs]
 
@@ -184,3 +189,16 @@ def test_a_flush_ends_while_records_keep_coming(replica: Any) -> None:
         log.record(_entry(replica, f"c{number}"))
     counts = log.flush()
     assert (busy.batches, counts.written, counts.waiting) == (1, 3, 1)
+
+
+@pytest.mark.parametrize("score", [float("nan"), float("inf"), 7.0, -0.1])
+def test_own_code_must_return_probabilities(replica: Any, score: float) -> None:
+    """Its request fails, and so counts against the availability."""
+    scores = np.array([0.0, 1.0])
+    runtime = SimpleNamespace(predict=lambda matrix: scores)
+    model = replace(replica.cache.peek("d1:1"), runtime=runtime, kinds={"x": "number"})
+    assert model.predict(np.zeros((2, 1))).tolist() == [0.0, 1.0]
+    scores[1] = score
+    with pytest.raises(CodeFailed, match="not a probability"):
+        model.predict(np.zeros((2, 1)))
+    assert replace(model, answer=Answer("value")).predict(np.zeros((2, 1))) is scores

@@ -66,6 +66,13 @@ class Answer:
                 "objective binary:logistic. Or declare what it returns: answer='value'.",
             )
 
+    def why_invalid(self, scores: Floats) -> str:
+        """Names a score that should be a probability but is not, such as NaN; "" if none is."""
+        if self.kind not in ("probability", "classes"):
+            return ""
+        invalid = scores[~((scores >= -_ROUNDING) & (scores <= 1 + _ROUNDING))]
+        return f"predict returned {invalid[0]:.4g}, not a probability" if invalid.size else ""
+
     def in_order(self, scores: Floats) -> Floats:
         """The scores, without quantiles that cross: a higher level has no lower number.
 
