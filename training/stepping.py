@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from tondo.features.errors import BadInput, DamagedData
+from tondo.features.project_folders import import_folders
 from tondo.training import steps
 from tondo.training.caching.cache import Output, StepCache
 from tondo.training.caching.code import Code
@@ -16,6 +17,7 @@ from tondo.training.canvas import STEPS, Resources
 from tondo.training.errors import TrainingError
 from tondo.training.progress import Progress
 from tondo.training.steps import RunContext
+from tondo.training.trainers.port import FittedModel
 
 _INPUTS: dict[str, tuple[str, ...]] = {
     "prepare": (),
@@ -144,6 +146,8 @@ class Stepper:
             output = self.caching.cache.get(key, self.context.folder / "package") if key else None
         except DamagedData as error:
             self.remarks.append(f"{name} runs again: {error.what}")
+        if output is not None and _has_changed_files(output.value, self.caching.project):
+            output = None
         if output is None and is_before:
             raise BadInput(
                 f"{name} is not in the cache for this code, data, parameters and environment",
@@ -161,6 +165,12 @@ class Stepper:
             reason = error.what if isinstance(error, BadInput) else str(error)
             self.remarks.append(f"{name} is not cached: {reason}")
             return ""
+
+
+def _has_changed_files(output: Any, project: Project) -> bool:
+    """Whether a model's files have changed. They are not known when a step's key is made."""
+    files = output.files if isinstance(output, FittedModel) else None
+    return files is not None and files.have_changed(import_folders(project.file)[1])
 
 
 def _checked(name: str, function: Callable[..., Any], output: Any) -> Any:

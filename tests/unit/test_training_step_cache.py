@@ -16,6 +16,7 @@ from tests.trained import tried_here
 from tondo.features import ref
 from tondo.features.errors import BadInput
 from tondo.features.testing import ManualClock
+from tondo.training import custom_model
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.code import code_of
@@ -195,3 +196,33 @@ def test_what_no_file_can_hold_is_not_cached(runner: Runner) -> None:
     model = replace(MODEL, train=lambda context, dataset: object())
     stepper = run_steps(model, runner.inputs(), runner.ports, "train")
     assert "train is not cached: a value of type object" in stepper.remarks[0]
+
+
+class Constant:
+    """The class of a model."""
+
+    def predict(self, rows):
+        return np.full(len(rows), 0.5)
+
+
+def with_files(context, dataset):
+    """A ``train`` step that packs the folder named in the environment."""
+    return custom_model(Constant, dataset, os.environ["MODEL_FILES"])
+
+
+def test_a_change_of_a_models_files_repeats_its_training(runner, tmp_path, monkeypatch):
+    """Edited, added and removed files all count, although no code or parameter names them."""
+    monkeypatch.setattr("tondo.training.trainers.own_code._code_in", lambda own, project: [])
+    (folder := tmp_path / "files").mkdir()
+    monkeypatch.setenv("MODEL_FILES", str(folder))
+    model = replace(MODEL, train=with_files)
+    (folder / "a.txt").write_text("1")
+    assert runner.steps_run(model) == ["prepare", "train"]
+    for change in (
+        lambda: (folder / "a.txt").write_text("2"),
+        lambda: (folder / "b.txt").write_text("2"),
+        lambda: (folder / "a.txt").unlink(),
+    ):
+        assert runner.steps_run(model) == []
+        change()
+        assert runner.steps_run(model) == ["train"]

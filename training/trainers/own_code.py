@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import platform
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +14,7 @@ from tondo.features.project_folders import import_folders
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
 from tondo.training.package.own_code.values import kinds_of
+from tondo.training.packed_files import pack
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
@@ -36,10 +38,11 @@ def custom_model(
 
     ``predict(rows)`` gets a data frame with the columns of the model, and returns a number for
     each row, or one for each part of the answer. Before, ``load(folder)`` gets a folder with the
-    ``files``. The class runs in a process of its own, which is replaced if it has more ``memory``
-    (bytes) or takes longer for an answer than ``time_limit`` (µs). Requests that wait are answered
-    together, as many as it can answer within ``batch_time`` (µs). ``requirements`` are packages
-    that it needs in other versions than the platform has, such as ``scikit-learn==1.5.2``.
+    ``files``, whose path is absolute or relative to the project. The class runs in a process of
+    its own, which is replaced if it has more ``memory`` (bytes) or takes longer for an answer than
+    ``time_limit`` (µs). Requests that wait are answered together, as many as it can answer within
+    ``batch_time`` (µs). ``requirements`` are packages that it needs in other versions than the
+    platform has, such as ``scikit-learn==1.5.2``.
     """
     predict = getattr(kind, "predict", None)
     source = getattr(getattr(predict, "__code__", None), "co_filename", "")
@@ -47,7 +50,7 @@ def custom_model(
         raise BadInput(f"{kind.__name__} is not a class with a predict method", _CLASS)
     own, project = import_folders(Path(source))
     code = {file.relative_to(project).as_posix(): file for file in _code_in(own, project)}
-    loaded = files_in(Path(files)) if files is not None else {}
+    loaded, packed = ({}, None) if files is None else pack(Path(files), project)
     about = {
         "batch_time": batch_time,
         "class": f"{Path(source).stem}:{kind.__qualname__}",
@@ -56,7 +59,7 @@ def custom_model(
         "requirements": list(requirements),
         "time_limit": time_limit,
     }
-    return packed_code(about, dataset, code, loaded)
+    return replace(packed_code(about, dataset, code, loaded), files=packed)
 
 
 def packed_code(
@@ -78,12 +81,6 @@ def packed_code(
         framework_version=f"Python {platform.python_version()}",
         columns=dataset.inputs,
     )
-
-
-def files_in(folder: Path) -> dict[str, Path]:
-    """All files of a folder by their names in it."""
-    files = (file for file in folder.rglob("*") if file.is_file())
-    return {file.relative_to(folder).as_posix(): file for file in files}
 
 
 def _code_in(own: Path, project: Path) -> list[Path]:

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import MatrixColumn
+from tondo.training.packed_files import PackedFiles
 from tondo.training.progress import Report
 
 
@@ -51,7 +52,7 @@ class FittedModel:
     after a failure. ``expected`` has the trainer's own scores of the validation rows, if it
     computed any. ``from_disk`` says that the rows were too many for the memory of a worker.
     ``columns`` are what the model reads, if these are not the columns of the dataset. ``remark``
-    says what people should know of it.
+    says what people should know of it. ``files`` are those that were packed for a class.
     """
 
     model: bytes
@@ -65,6 +66,7 @@ class FittedModel:
     from_disk: bool = False
     columns: tuple[MatrixColumn, ...] = ()
     remark: str = ""
+    files: PackedFiles | None = None
 
 
 class Trainer(Protocol):

@@ -16,7 +16,8 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.training.package.own_code import saved as served
 from tondo.training.package.own_code.values import kinds_of
-from tondo.training.trainers.own_code import files_in, packed_code
+from tondo.training.packed_files import files_in
+from tondo.training.trainers.own_code import packed_code
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
