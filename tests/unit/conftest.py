@@ -22,11 +22,13 @@ import pytest
 from tests.conftest import Tondo
 from tests.learnable_flights import START, flights_plan
 from tests.loopback import on_port
+from tondo.features.deadline import ENDLESS, set_deadline
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.online import Position, Served
+from tondo.features.request_caller import CALLER
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.plan import request_shape
-from tondo.serving.logs import JsonFormatter
+from tondo.serving.logs import REQUEST_ID, JsonFormatter
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.model import LoadedModel, Version
@@ -75,6 +77,15 @@ kind: Deployment
 metadata: {name: fraud}
 spec: {family: shop.fraud, version: "@champion"}
 """
+
+
+@pytest.fixture(autouse=True)
+def _request_context() -> Iterator[None]:
+    """Forgets a request that a test began outside a task, so that later tests do not inherit it."""
+    yield
+    REQUEST_ID.set("")
+    CALLER.set(0)
+    set_deadline(ENDLESS)
 
 
 @pytest.fixture
