@@ -80,6 +80,9 @@ FAULTS = {
     "a job for lake maintenance, snapshots, adaptation or a rollout's outcomes fails": [
         "unit/test_app_background_jobs::test_a_failed_job_alerts_until_a_retry_succeeds"
     ],
+    "a background job runs for over six hours": [
+        "unit/test_app_background_jobs::test_a_job_that_hangs_is_reported"
+    ],
     "a check or background task keeps failing": [
         "unit/test_app_alert_timelines::test_alerts_follow_their_causes",
         "unit/test_app_alert_causes::test_a_failing_chore_alerts_across_restarts",
