@@ -91,7 +91,7 @@ def _finish(cluster: Cluster, platform: Platform) -> list[str]:
         request.join(_POLL_SECONDS)
     warnings = [f"the last requests may be missing from {record}" for record in unsaved]
     if open_jobs:
-        warnings.append(f"these jobs were interrupted, and will not resume: {', '.join(open_jobs)}")
+        warnings.append(f"these jobs were interrupted: {', '.join(open_jobs)}")
     return [f"warning: {warning}" for warning in warnings]
 
 
