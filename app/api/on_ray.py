@@ -68,11 +68,12 @@ class ApiReplica:
 def _read_metrics(recent: RecentMetrics, clock: Clock) -> None:
     """Adds what all nodes export for Prometheus, again and again."""
     never = threading.Event()
-    while not never.wait(_INTERVAL_S):
+    while True:  # the first reading is the baseline, so it must not wait
         try:
             recent.add(_exported(), clock.now())
         except Exception as error:  # of a node that has just left, say; the next look may succeed
             _log.info("the metrics cannot be read: %s", error)
+        never.wait(_INTERVAL_S)
 
 
 def _exported() -> Iterator[str]:

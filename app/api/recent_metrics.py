@@ -43,6 +43,7 @@ class RecentMetrics:
         self.names = tuple(known)
         self._lock = threading.Lock()
         self._seen: dict[Raw, tuple[float, int]] = {}
+        self._has_baseline = False
         self._steps: dict[int, dict[str, dict[Labels, float]]] = {}
 
     def add(self, exported: Iterable[str], now: int) -> None:
@@ -52,7 +53,7 @@ class RecentMetrics:
             each for family in text_string_to_metric_families(ours) for each in family.samples
         ]
         with self._lock:
-            is_first = not self._seen
+            is_first, self._has_baseline = not self._has_baseline, True
             step = self._steps.setdefault(now // STEP * STEP, {})
             for sample in samples:
                 name = sample.name.removeprefix(PREFIX).removesuffix("_bucket")

@@ -53,6 +53,15 @@ def test_counters_become_rates_over_all_processes() -> None:
     ]
 
 
+@pytest.mark.parametrize("gap", [STEP, 2 * KEPT])
+def test_the_first_counts_after_an_idle_time_are_charted(gap: int) -> None:
+    """Ray exports no counter before its first increase, so that increase is not a baseline."""
+    metrics = recent()
+    metrics.add([], NOW)
+    metrics.add([counted("a", 200, 120)], NOW + gap)
+    assert metrics.lines(REQUESTS, NOW + gap + STEP) == [Line(("200",), ((NOW + gap, 2.0),))]
+
+
 @pytest.mark.parametrize(
     ("counts", "median"),
     [((0, 10, 0), 0.5), ((10, 10, 0), 0.2), ((1, 0, 9), 0.8), ((9, 0, 1), 0.2)],
