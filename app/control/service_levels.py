@@ -65,6 +65,17 @@ class Period:
             return share * max(1 - self.downtime / self.length, 0.0)
         return share
 
+    def spent(self, promised: float) -> float | None:
+        """The failures as a multiple of those that the ``promised`` availability allows.
+
+        None if requests are too few to judge, or if downtime without an estimate broke the promise.
+        """
+        used, measured = spent(self.counts, promised), self.availability
+        is_uncounted = bool(self.downtime) and not self.estimated
+        if is_uncounted and used is not None and measured is not None:
+            return None if used < 1 and measured < promised else used
+        return used
+
 
 def percent(share: float) -> str:
     """A share with enough digits for five nines. Only exactly 1 is shown as 100%."""

@@ -16,7 +16,7 @@ from tondo.app.control.downtime import Downtime
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.policies import projects_in, served_models, services_of
 from tondo.app.control.resources import Resource
-from tondo.app.control.service_levels import RECENT, WINDOW, Counts, Period, spent
+from tondo.app.control.service_levels import RECENT, WINDOW, Counts, Period
 from tondo.app.control.serving_health import UNSERVED, Health, HealthSignals, why_unserved
 from tondo.app.control.specs import ProjectSpec
 from tondo.app.errors import TondoError, Unavailable
@@ -48,8 +48,8 @@ class ModelLevels(NamedTuple):
 
     @property
     def budget_left(self) -> float | None:
-        """The share of the error budget that is left; None if there are too few requests."""
-        used = spent(self.month.counts, self.promised.slo.availability)
+        """The share of the error budget that is left; None if that cannot be judged."""
+        used = self.month.spent(self.promised.slo.availability)
         return None if used is None else max(1 - used, 0.0)
 
     def data(self) -> Data:
@@ -69,7 +69,7 @@ class ModelLevels(NamedTuple):
             "month": _counts(self.month),
             "hour": _counts(self.hour),
             "budgetLeft": self.budget_left,
-            "burnRate": spent(self.hour.counts, slo.availability),
+            "burnRate": self.hour.spent(slo.availability),
             **self.health._asdict(),
         }
 

@@ -68,6 +68,8 @@ def _seconds(seconds: float) -> str | None:
 def _left(row: Row) -> str:
     """The rest of the error budget, unless a few failures among few requests say nothing."""
     left = row["budgetLeft"]
+    if left is None and row["month"].get("downSeconds"):
+        return "unknown"
     if left is None:
         return "too few requests" if row["month"]["requests"] else "-"
     return f"{left:.0%}" if left else "spent"

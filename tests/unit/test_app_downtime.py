@@ -23,7 +23,7 @@ from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.outages import PREDICTORS
 from tondo.app.control.progress import Candidate, Progress, status_of
 from tondo.app.control.resources import make
-from tondo.app.control.service_levels import RECENT, WINDOW, Counts, percent
+from tondo.app.control.service_levels import RECENT, WINDOW, Counts, Period, percent
 from tondo.app.lifecycle.check_ledger import CheckLedger
 from tondo.app.lifecycle.service_levels import service_levels
 from tondo.app.platform.compose import Platform, open_platform
@@ -157,8 +157,25 @@ def test_rare_requests_do_not_hide_downtime(served: Shop) -> None:
     served.serve("second", 5 * MINUTE, answered=0)
     served.clock.advance(6 * MINUTE)
     served.serve("third", MINUTE, answered=0)
-    hour = served.slo()["hour"]
-    assert (hour["failed"], hour["availability"]) == (0, pytest.approx(0.9))
+    row = served.slo()
+    assert (row["hour"]["failed"], row["hour"]["availability"]) == (0, pytest.approx(0.9))
+    assert (row["budgetLeft"], row["burnRate"]) == (None, None)
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_budget_never_contradicts_the_availability(seed: int) -> None:
+    """Whenever both are known, the budget is exceeded exactly if the promise is broken."""
+    random, known = Random(seed), 0
+    for _ in range(500):
+        answered, failed, estimated = (random.choice([0, 3, 70, 900_001]) for _ in range(3))
+        downtime = random.choice([0, SECOND, HOUR, DAY])
+        estimated *= bool(downtime)
+        period = Period(Counts(answered, failed + estimated), WINDOW, estimated, downtime)
+        promised = random.choice([0.99, 0.999, 0.9999])
+        if (used := period.spent(promised)) is not None:
+            known += 1
+            assert (used > 1) == (period.availability < promised), period
+    assert known > 250
 
 
 def test_downtime_before_a_deployment_is_not_its_own(served: Shop) -> None:
