@@ -133,6 +133,15 @@ def test_every_page_shows_its_subject_and_no_tag_of_others(
     assert "{{7*7}}" in seen
 
 
+def test_a_change_that_did_not_succeed_shows_its_outcome(
+    browser: TestClient, platform: Platform
+) -> None:
+    """A failed training is not merely "created"."""
+    sign_in(browser, platform, "operator")
+    page = browser.get(f"{HOME}/changes").text
+    assert (page.count("created (failed)"), page.count("(done)")) == (1, 0)
+
+
 def test_strangers_are_asked_to_sign_in(browser: TestClient, platform: Platform) -> None:
     """A wrong key opens nothing, and a revoked one closes the session."""
     assert "API key" in browser.get(f"{HOME}/models").text
