@@ -76,7 +76,7 @@ def spool(survey: Survey) -> Iterator[Place]:
         return
     SpoolCommitter(folder, LakePredictions(survey.platform.lake())).commit()
     # What is left are incomplete files, which no running process will finish.
-    torn = [path for path in folder.glob("*/*") if _is_searched(survey.scope, path.parent.name)]
+    torn = [path for path in folder.glob("*/*") if survey.scope.searches_log(path.parent.name)]
     for path in torn:
         path.unlink()
     yield Place("spool", "predictions", "committed to the lake and erased there", len(torn), 0)
@@ -89,7 +89,7 @@ def tables(survey: Survey) -> Iterator[Place]:
     lake, scope = survey.platform.lake(), survey.scope
     for name in lake.tables():
         if name.startswith(LOG_PREFIX):
-            if _is_searched(scope, name):
+            if scope.searches_log(name):
                 values = scope.subject.within(()).also_in(scope.log_key_values(name))
                 features = [way[0] for way in values.ways(lake.describe(name).schema)]
                 matches = _logged(survey, name, values)
@@ -286,12 +286,6 @@ def statistics(survey: Survey) -> Iterator[Place]:
         path.unlink()
     if files:
         yield Place("statistics", "of feature views", "removed; compute them again", len(files), 0)
-
-
-def _is_searched(scope: Scope, log: str) -> bool:
-    """Whether a prediction log may be that of a project that uses the entity."""
-    projects = scope.log(log).projects
-    return not projects or not projects.isdisjoint(scope.users)
 
 
 def _cells(survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]) -> Iterator[Place]:

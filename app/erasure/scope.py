@@ -126,6 +126,7 @@ class Scope:
             "acrossProjects": self.crosses_projects,
             "tables": [name for name, v in tables.items() if lineage.has_column(name, v.erased)],
             "undecided": [n for n, v in tables.items() if lineage.has_column(n, v.undecided)],
+            "predictionLogs": self._searched_logs(),
             "trainingSets": [
                 path.name for path, _, _ in self._affected_folders if path.parent == sets
             ],
@@ -172,6 +173,15 @@ class Scope:
         uses = [use for model in models for use in self.inventory.model_uses(model)]
         projects = frozenset[str]().union(*map(self.inventory.model_projects, models))
         return self.lineage.decide(table, uses, projects)
+
+    def searches_log(self, table: str) -> bool:
+        """Whether a prediction log may be that of a project that uses the entity."""
+        projects = self.log(table).projects
+        return not projects or not projects.isdisjoint(self.users)
+
+    def _searched_logs(self) -> list[str]:
+        tables = self.platform.lake().tables() if self.platform.has_lake else ()
+        return [name for name in tables if name.startswith(LOG_PREFIX) and self.searches_log(name)]
 
     def prediction(self, table: str, family: str, version: int, service: str) -> Verdict:
         """The verdict for the predictions of one model version, by the plan in its package."""

@@ -262,6 +262,8 @@ def _ingest_text(done: dict[str, Any]) -> str:
 
 def _scope_text(scope: dict[str, Any]) -> str:
     lines = [f"{name}: {', '.join(scope[name]) or 'none'}" for name in ("projects", "tables")]
+    if scope["predictionLogs"]:
+        lines.append(f"prediction logs to search: {', '.join(scope['predictionLogs'])}")
     if scope["trainingSets"]:
         lines.append(f"training sets: {', '.join(scope['trainingSets'])}")
     if scope["undecided"]:

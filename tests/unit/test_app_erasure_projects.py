@@ -117,6 +117,7 @@ def test_erasing_across_projects_is_an_explicit_choice(
     planned = tondo(*ERASE, "--dry-run", *JSON).data
     assert (planned["projects"], planned["acrossProjects"]) == (["ann", "bob"], True)
     assert planned["tables"] == ["lake.ann_taps", "lake.labels"]
+    assert planned["predictionLogs"] == ["lake.predictions_risk"]
     with pytest.raises(Conflict, match="projects ann, bob"):
         erase(shared, library, subject_of(library, "ann_card", {"card": KEY}), lambda *_: None)
     refused = tondo(*ERASE)
