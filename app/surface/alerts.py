@@ -20,7 +20,7 @@ def list_command(output: OutputOption = Output.table) -> None:
         "SINCE": lambda row: brief(row["since"]),
         "ENDED": lambda row: brief(row["ended"]),
         "RESOURCE": lambda row: row["resource"],
-        "ALERT": lambda row: row["text"],
+        "ALERT": lambda row: " ".join(row["text"].split()),  # an error can have many lines
         "DELIVERY": lambda row: row["delivery"],
         "HINT": lambda row: row["hint"] if row["ended"] is None else "",
     }
