@@ -100,7 +100,7 @@ def _deployments(before: Data, now: Data) -> Table:
 
 
 def _streams(rows: Sequence[Data]) -> Table:
-    table = _table("STREAM", "BEHIND", "LAG S", "SET ASIDE", "PROBLEM")
+    table = _table("STREAM", "BEHIND", "LAG S", "QUARANTINED", "PROBLEM")
     each = ((row["source"], part) for row in rows for part in row["partitions"])
     for source, part in each:
         health, name = part["state"], f"{source}/{part['partition']}"

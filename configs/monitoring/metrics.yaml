@@ -22,7 +22,7 @@ Streams:
   tondo_stream_behind_seconds: {by: [stream, partition], unit: s, says: Time since a worker had read everything}
   tondo_stream_lag_seconds: {by: [stream, partition], unit: s, says: Time until an event was online}
   tondo_stream_backlog_events: {by: [stream, partition], unit: short, says: Events not yet read}
-  tondo_stream_quarantined_events: {by: [stream, partition], unit: short, says: Events set aside}
+  tondo_stream_quarantined_events: {by: [stream, partition], unit: short, says: Quarantined events}
   tondo_stream_events_total: {by: [stream, outcome], unit: ops, says: Events read}
 
 GenAI Gateway:
