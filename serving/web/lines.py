@@ -138,7 +138,7 @@ class _Stream:
                     first += len(group)
                     yield b"".join(map(_line, answers))
         except Exception as error:
-            yield _line(_problem(first, error, self._call.id))
+            yield _line({**_problem(first, error, self._call.id), "ends_stream": True})
 
     async def _answered(self, lines: Sequence[bytes], first: int) -> list[AnswerLine]:
         """The answers to some lines, of which ``first`` is the number of the first."""

@@ -76,6 +76,7 @@ def test_what_is_wrong_with_all_ends_the_answer(replica: Any) -> None:
     assert (status, json.loads(body)["hint"]) == (404, "Did you mean late?")
     replica.reader.failure = Unavailable("the store is away", "later")
     (only,) = ask(replica, line(), line())
+    assert only.pop("ends_stream") is True
     assert only == {"row": 0, "status": 503, "detail": "the store is away", "hint": "later"}
     replica.reader.failure = None
     last = ask(replica, line(), b"x" * (MAX_LINE + 1), line())[-1]
