@@ -49,6 +49,7 @@ from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 KeysOf = Callable[[str], frozenset[bytes]]
 _LOGGED = ("family", "version", "service", "entities", "request")
+_NOTHING = "nothing to remove"
 _WITH_OTHERS = "cells of others removed, which had the key as a value"
 
 
@@ -188,7 +189,7 @@ def logs(survey: Survey) -> Iterator[Place]:
         with closing(log):
             rows = log.erase(events.offsets)
         owners = _owners(survey.scope.lineage.table(events.source.table))
-        how = "events blanked, offsets kept"
+        how = "events blanked, offsets kept" if rows else _NOTHING
         yield Place("event log", stream, how, partitions, rows, projects=owners)
 
 
@@ -246,7 +247,9 @@ def training_sets(survey: Survey) -> Iterator[Place]:
         subject = subject.also_as(keyless_rows(survey, origins, path / SPINE))
         if subject.columns or is_stale:
             done = erase_from_training_set(path, subject, is_stale)
-            yield _place("training set", path.name, "rewritten, marked as erased", done, verdict)
+            how = "marked as erased" if is_stale else _NOTHING
+            how = "rewritten, marked as erased" if done.files else how
+            yield _place("training set", path.name, how, done, verdict)
 
 
 def runs(survey: Survey) -> Iterator[Place]:
@@ -264,7 +267,7 @@ def runs(survey: Survey) -> Iterator[Place]:
             done[verdict.projects].append(erase_from_parquet(path, in_file))
     for projects, files in done.items():
         total = Erased(*(sum(getattr(one, n) for one in files) for n in Erased.__slots__))
-        how = "rewritten where rows have the key's columns"
+        how = "rewritten where rows have the key's columns" if total.files else _NOTHING
         yield _place("training runs", "data", how, total, Verdict(projects))
 
 
@@ -293,8 +296,10 @@ def _cells(survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]) 
         verdict, keys = survey.scope.view(view), survey.keys(view)
         holders = survey.holders(view)
         if holders or (verdict.erased and keys):
-            how = _WITH_OTHERS if holders else "cells removed from every version"
-            yield Place(kind, view, how, 1, store.erase(view, keys), projects=_owners(verdict))
+            cells = store.erase(view, keys)
+            how = "cells removed from every version" if cells else _NOTHING
+            how = _WITH_OTHERS if holders else how
+            yield Place(kind, view, how, 1, cells, projects=_owners(verdict))
         elif verdict.undecided:
             cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
             if any(each.tail is not None or any(each.heads) for each in cells):
@@ -315,8 +320,9 @@ def _note_undecided(survey: Survey, folder: Path, verdict: Verdict) -> None:
 def _table(
     lake: Lake, name: str, columns: Sequence[str], matches: Matcher, verdict: Verdict
 ) -> Place:
-    how = "rewritten in every snapshot, old files removed"
-    return _place("lake table", name, how, lake.erase(name, columns, matches), verdict)
+    done = lake.erase(name, columns, matches)
+    how = "rewritten in every snapshot, old files removed" if done.rows or done.files else _NOTHING
+    return _place("lake table", name, how, done, verdict)
 
 
 def _place(kind: str, name: str, how: str, done: Erased, verdict: Verdict) -> Place:

@@ -159,6 +159,18 @@ def test_a_key_is_nowhere_afterwards(erased: Platform, before: Before, tmp_path:
     assert [gone[f"{role}__n"] for role in ("tapping", "by_pair")] == [0, 0]
 
 
+def test_a_proof_claims_no_change_that_was_not_made(erased: Platform, before: Before) -> None:
+    """Training sets are called erased only if they are, and an unknown key rewrites no table."""
+    sets = (load_training_set(path) for path in erased.home.training_sets.iterdir())
+    places = [place for place in before.proof["places"] if place["kind"] == "training set"]
+    claimed = {place["name"] for place in places if "erased" in place["how"]}
+    assert claimed == {each.id for each in sets if each.erased}
+    subject = subject_of(LIBRARY, "card", {"card": "a card that nobody has"})
+    places = erase(erased, erased.library(), subject, lambda *_: None)["places"]
+    kinds = ("lake table", "online", "event log", "training set", "training runs")
+    assert {place["how"] for place in places if place["kind"] in kinds} == {"nothing to remove"}
+
+
 def test_rows_of_others_stay(erased: Platform, before: Before, tmp_path: Path) -> None:
     """In tables, dead letters and prediction log exactly the key's rows went."""
     assert of_others(erased, tmp_path) == before.others
