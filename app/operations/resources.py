@@ -179,10 +179,11 @@ def definitions(platform: Platform, who: Identity) -> list[Data]:
     with platform.catalog() as catalog:
         current = [stored.resource for stored in catalog.list(*DEFINITIONS)]
         replaced = catalog.replaced("FeatureView")
+        visibility = Visibility(who, catalog.resources("Project"))
     return [
         document_of(Stored(resource, 0, 0, 0, 0))
         for resource in (*replaced, *current)
-        if who.may(Role.VIEWER, resource.project)
+        if visibility.includes(resource)
     ]
 
 
