@@ -195,6 +195,10 @@ class Remote(Installation):
         is_there = self.resource("ModelFamily", model)["metadata"]["origin"]
         return None if is_there else Path.cwd()
 
+    def _is_other_code(self, origin: Path) -> bool:
+        """Always: on another machine, even the same path is another file."""
+        return True
+
     # Shared
 
     def ask(self, method: str, path: str, body: Any = None, **query: Any) -> Any:

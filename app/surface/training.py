@@ -106,6 +106,7 @@ def run_training(
     from tondo.app.platform.cluster import in_ray_job
     from tondo.app.surface.remote import Remote
 
+    here()._warn_of_other_code(model, project)
     if is_local is None:
         is_local = in_ray_job() and not isinstance(here(), Remote)
         if not is_local and (why := here()._why_here(model, request, project)):

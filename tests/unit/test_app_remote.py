@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import shutil
 import signal
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +17,7 @@ import pytest
 
 import tondo as python_api
 from tests.loopback import on_port
-from tests.unit.conftest import MODEL
+from tests.unit.conftest import MODEL, PROJECT
 from tondo.app.api.application import build_app
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
@@ -235,6 +236,53 @@ def test_the_code_of_a_model_is_sent(
         with pytest.raises(TondoError, match="only code that is on its machine"):
             closed.train("shop.fraud")
     assert [folder.name for folder in platform.home.training.iterdir()] == [run]
+
+
+@pytest.mark.parametrize(
+    ("is_remote", "folder", "project", "warns"),
+    [
+        (False, "shop", None, False),
+        (False, "copy", None, True),
+        (False, "copy", ".", False),
+        (False, ".", None, False),
+        (True, "copy", None, True),
+        (True, "copy", ".", False),
+    ],
+)
+def test_training_other_code_than_the_folders_is_reported(
+    remote, tondo, shop, monkeypatch, caplog, is_remote, folder, project, warns
+) -> None:
+    """Edits in a copy of an applied project are not trained unless ``project`` names it."""
+    assert tondo("apply", shop, "--yes").code == 0
+    shutil.copytree(shop, shop.parent / "copy")
+    monkeypatch.chdir(shop.parent / folder)
+    installation = remote if is_remote else python_api.open()
+    monkeypatch.setattr(type(installation), "start_training", lambda *_: "run")
+    monkeypatch.setattr(type(installation), "await_training", lambda *_: {})
+    installation.train("shop.fraud", project=project, local=False)
+    assert ("not the code in this folder" in caplog.text) == warns
+
+
+def test_a_shared_view_can_be_used_by_an_owner_elsewhere(
+    remote: Remote, platform: Platform, url: str, shop: Path, tmp_path: Path
+) -> None:
+    """Without a role in the project that shares it, and only once it is shared."""
+    garden = tmp_path / "garden"
+    garden.mkdir()
+    (garden / "project.yaml").write_text(PROJECT.replace("shop", "garden"))
+    remote.apply(shop, garden)
+    (garden / "definitions.py").write_text(
+        'from features import FeatureService\nrisk = FeatureService("risk", ["shop/spending:*"])\n'
+    )
+    owner = python_api.connect(url, platform.keys().create("o", role="owner", projects=["garden"]))
+    with pytest.raises(TondoError, match="shop/spending"):
+        owner.apply(garden)
+    (shop / "project.yaml").write_text(PROJECT.replace("tier: 2", "tier: 2, shared: [spending]"))
+    remote.apply(shop)
+    owner.apply(garden)
+    assert owner.resource("FeatureService", "risk")["metadata"]["project"] == "garden"
+    names = [each["metadata"]["name"] for each in owner.ask("GET", "/definitions")]
+    assert sorted(names) == ["risk", "spending"]
 
 
 @pytest.mark.parametrize(

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from pathlib import Path
 from time import sleep
 from typing import Any
 
 from tondo.app import operations
-from tondo.app.errors import AppError, Usage
+from tondo.app.errors import AppError, TondoError, Usage
+from tondo.app.projects.here import project_here
 from tondo.app.surface.installation.arguments import (
     Length,
     as_texts,
@@ -19,6 +21,7 @@ from tondo.app.surface.progress import Advance, no_progress, progress
 from tondo.app.surface.results import Listing, Result
 
 _POLL_S = 0.5
+_log = logging.getLogger("tondo.training")
 
 
 class Training(Calls):
@@ -86,6 +89,29 @@ class Training(Calls):
         """Why ``train`` would train in this process; empty if it starts a Ray job."""
         return ""
 
+    def _warn_of_other_code(self, model: str, project: str | Path | None) -> None:
+        """Warns if the caller works in the model's project, but the applied code is elsewhere."""
+        from tondo.app.platform.cluster import in_ray_job
+        from tondo.app.projects.loading import model_files
+
+        if project is not None or in_ray_job() or not model_files(Path.cwd()):
+            return
+        try:
+            about = self._do(operations.resources.show, kind="ModelFamily", name=model)
+        except TondoError:  # it is not applied, or the training reports the same error
+            return
+        origin, owner = about["metadata"]["origin"], about["metadata"]["project"]
+        if origin and owner == project_here(Path.cwd()) and self._is_other_code(Path(origin)):
+            _log.warning(
+                "warning: this trains the applied code (%s), not the code in this folder. To "
+                "train that, add: --project .",
+                origin,
+            )
+
+    def _is_other_code(self, origin: Path) -> bool:
+        """Whether a file on the platform's machine is outside the caller's current folder."""
+        return origin.exists() and not origin.resolve().is_relative_to(Path.cwd().resolve())
+
     def _trained(
         self,
         model: str,
@@ -93,6 +119,7 @@ class Training(Calls):
         project: str | Path | None,
         is_local: bool | None,
     ) -> Result:
+        self._warn_of_other_code(model, project)
         with progress(f"train {model}") as advance:
             if is_local or (is_local is None and self._why_here(model, request, project)):
                 return self._train_here(model, request, project, advance)
