@@ -46,6 +46,10 @@ class TooLarge(ServingError, BadInput):
     """The request is larger than the service accepts."""
 
 
+class ServerError(ServingError, Unavailable):
+    """Another server answered with status 500. The same request will probably fail again."""
+
+
 class Overloaded(ServingError, Unavailable):
     """The replica is overloaded. It is safe to try again."""
 

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import AppError, BadInput, Conflict, NotFound, TondoError, Unavailable
 from tondo.app.platform.compose import Platform
+from tondo.serving.errors import ServerError
 
 if TYPE_CHECKING:
     import httpx
@@ -79,6 +80,8 @@ def problem(answer: Any) -> TondoError:
     except (ValueError, AttributeError):
         what, hint = f"HTTP {answer.status_code}: {answer.text[:200]}", ""
     kind = _ERRORS.get(answer.status_code, AppError)
-    if answer.status_code in (429, 500, 502, 503, 504):
+    if answer.status_code == 500:
+        return ServerError(what, hint or "Run: tondo status")
+    if answer.status_code in (429, 502, 503, 504):
         kind, hint = Unavailable, hint or "Try again. If the error persists, run tondo status."
     return kind(what, hint)

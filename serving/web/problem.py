@@ -21,6 +21,7 @@ from tondo.serving.errors import (
     OverItsShare,
     Overloaded,
     OverQuota,
+    ServerError,
     TooLarge,
     Unauthorized,
     WrongMethod,
@@ -38,6 +39,7 @@ _STATUS: tuple[tuple[type[TondoError], int, str], ...] = (
     (OverItsShare, 429, "Too Many Requests"),
     (OverQuota, 429, "Too Many Requests"),
     (Overloaded, 503, "Overloaded"),
+    (ServerError, 500, "Internal Server Error"),
     (NotFound, 404, "Not Found"),
     (Conflict, 409, "Conflict"),
     (Unavailable, 503, "Unavailable"),
@@ -65,7 +67,7 @@ def headers_of(error: Exception) -> tuple[tuple[bytes, bytes], ...]:
         return ((b"www-authenticate", b"Bearer"),)
     if isinstance(error, WrongMethod):
         return ((b"allow", error.allowed.encode()),)
-    if isinstance(error, Unavailable | OverQuota):
+    if isinstance(error, Unavailable | OverQuota) and not isinstance(error, ServerError):
         return ((b"retry-after", b"%d" % getattr(error, "retry_after_s", 1)),)
     return ()
 

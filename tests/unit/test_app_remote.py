@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import httpx
 import psutil
 import pytest
 
@@ -27,12 +28,14 @@ from tondo.app.models.model_files import model_file
 from tondo.app.models.request import RunRequest
 from tondo.app.platform import work
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.platform.http import problem
 from tondo.app.platform.work import Desk
 from tondo.app.surface import connection
 from tondo.app.surface import remote as remote_module
 from tondo.app.surface.connection import Connection
 from tondo.app.surface.remote import Remote
 from tondo.features import BadInput, Conflict, NotFound, TondoError
+from tondo.serving.web.problem import headers_of, status_of
 from tondo.training.gallery import Lineage, ModelVersion
 
 LISTING = {
@@ -157,6 +160,14 @@ def test_large_files_arrive_whole(
     for by, name in (("key:you", id), ("key:me", "../" + id), ("key:me", "0" * 32)):
         with pytest.raises(NotFound):
             desk.file(by, name)
+
+
+@pytest.mark.parametrize(("status", "may_retry"), [(500, False), (503, True)])
+def test_an_error_of_the_prediction_service_keeps_its_status(status: int, may_retry: bool) -> None:
+    """The control API passes it on, and does not invite a retry of what a model cannot answer."""
+    error = problem(httpx.Response(status, json={"detail": "the model failed"}))
+    assert isinstance(error, Unavailable), "what callers of earlier releases catch"
+    assert (status_of(error)[0], bool(headers_of(error))) == (status, may_retry)
 
 
 def test_work_that_was_killed_says_so(platform: Platform) -> None:
