@@ -296,10 +296,10 @@ def _cells(survey: Survey, kind: str, store: OnlineStore, views: Sequence[str]) 
         verdict, keys = survey.scope.view(view), survey.keys(view)
         holders = survey.holders(view)
         if holders or (verdict.erased and keys):
-            cells = store.erase(view, keys)
-            how = "cells removed from every version" if cells else _NOTHING
+            removed = store.erase(view, keys)
+            how = "cells removed from every version" if removed else _NOTHING
             how = _WITH_OTHERS if holders else how
-            yield Place(kind, view, how, 1, cells, projects=_owners(verdict))
+            yield Place(kind, view, how, 1, removed, projects=_owners(verdict))
         elif verdict.undecided:
             cells = store.read([(view, key) for key in keys], survey.platform.clock.now())
             if any(each.tail is not None or any(each.heads) for each in cells):
