@@ -43,9 +43,27 @@ def accounts(platform: Platform, unlimited: bool = True) -> list[dict[str, Any]]
         for total in _spending(platform).totals([kind], month):
             about = {"account": f"{kind} {total[kind]}", "unit": "usd"}
             if about["account"] not in known:
-                spent = total["nano_usd"] / _NANO
-                rows.append({**about, "spent": spent, "held": 0.0, "limit": None})
+                spent, limit = total["nano_usd"] / _NANO, _budget(platform, kind, total[kind])
+                rows.append({**about, "spent": spent, "held": 0.0, "limit": limit or None})
     return rows
+
+
+def _budget(platform: Platform, kind: str, name: str) -> float:
+    """The monthly budget (USD) of a key or project, or 0 without one.
+
+    The ledger only learns of a budget with the first request that has a price.
+    """
+    home = LlmHome.of(platform)
+    if kind == "key":
+        entries = (entry for entry in LlmKeyFile(home.keys).entries() if entry["name"] == name)
+        return float(next(entries, {}).get("usd_per_month") or 0)
+    if not home.config.exists():
+        return 0.0
+    from tondo.app.gateway.assembly import load_config
+
+    projects = load_config(home.config).projects
+    limits = projects.get(name) or projects.get("*")
+    return limits.usd_per_month if limits else 0.0
 
 
 def accounts_of(

@@ -6,12 +6,16 @@ import json
 import re
 import threading
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.gateway_exchange import asking, exchange
 from tests.gateway_world import chat, chat_completion
+from tondo.app.access.llm_keys import LlmKeyFile
 from tondo.app.gateway.home import LlmHome
+from tondo.app.gateway.spending import accounts
+from tondo.app.platform.compose import open_platform
 from tondo.app.platform.home import Home
 from tondo.genai_gateway.clock import SECOND
 from tondo.genai_gateway.conversation import Usage
@@ -110,6 +114,19 @@ def test_the_command_lists_what_has_no_limit(
     assert "ann" in capsys.readouterr().out
     assert run(["llm", "spend", "--by", "colour"]) == 1
     assert "Choose from day, project" in capsys.readouterr().err
+
+
+def test_a_budget_is_listed_before_anything_is_charged(tondo_home: Path, tondo: Any) -> None:
+    """Requests to a free model leave no trace in the ledger."""
+    assert tondo("llm", "init").code == 0
+    home = LlmHome(Home(tondo_home).root / "llm")
+    LlmKeyFile(home.keys).create("a", project="shop", usd_per_month=5)
+    platform, log = open_platform(), AuditFile(home.audit / "1.jsonl")
+    for key in ("a", "b"):
+        log.record(spent(platform.clock.now() // DAY, key, "m", 0))
+    log.close()
+    limits = {row["account"]: row["limit"] for row in accounts(platform)}
+    assert limits == {"project shop": 100, "key a": 5, "key b": None}
 
 
 def test_an_answer_tells_its_cost() -> None:
