@@ -89,11 +89,13 @@ def latest_predictions(
 def erasures(platform: Installed, who: Caller) -> list[Data]:
     """The proofs of all erasures, the latest first."""
     home = homes_in(platform)
-    found = visible(
-        proofs(platform.home.erasures), who, lambda row: home(f"Entity/{row['entity']}")
-    )
+    may_see = partial(who.may, Role.VIEWER)
+    found = [
+        proof
+        for proof in proofs(platform.home.erasures)
+        if any(map(may_see, [home(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
+    ]
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Project", "Source", "ModelFamily")}
-    may_see = partial(who.may, Role.VIEWER)
     sees_all = all(map(may_see, projects - {""}))
     return [proof if sees_all else redacted(proof, may_see) for proof in reversed(found)]

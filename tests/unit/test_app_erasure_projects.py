@@ -26,6 +26,7 @@ from tests.erasure_teams import (
 )
 from tests.erasure_world import KEY, NOON, held
 from tondo.app.access.roles import Identity, Role
+from tondo.app.api import observations
 from tondo.app.api.observations import erasures
 from tondo.app.control.alert_book import AlertBook
 from tondo.app.control.resources import make
@@ -132,6 +133,9 @@ def test_erasing_across_projects_is_an_explicit_choice(
     assert shared.lake().scan("lake.predictions_risk").num_rows == 1
     alerts, _ = AlertBook(shared.home.alerts).read(shared.clock.now())
     assert sorted(alert.resource for alert in alerts) == ["Project/ann", "Project/bob"]
+    for project, listed in (("ann", [["ann"]]), ("bob", [["bob"]]), ("carl", [])):
+        member = Identity("key:member", {project: Role.VIEWER})
+        assert [proof["projects"] for proof in observations.erasures(shared, member)] == listed
     for alert in alerts:
         history = tondo(*shlex.split(alert.hint.removeprefix("Run: tondo "))).out
         assert history.count("of one ann_card") == 1
