@@ -44,6 +44,7 @@ from tondo.serving.errors import Unavailable
 from tondo.serving.front_door.report import Report
 from tondo.serving.logs import current_ids, log_as_json
 from tondo.serving.models.desired import DesiredState
+from tondo.serving.models.fallback_counts import FallbackUse
 from tondo.serving.monitoring.input_counts import NamedCounts
 from tondo.serving.monitoring.metrics import LATENCY_BUCKETS_MS, NO_LABELS
 from tondo.serving.prediction_logs.buffer import LogCounts
@@ -151,6 +152,11 @@ class PredictorReplica:
     async def traffic(self) -> Traffic:
         """What it has counted of each model since its start."""
         return self._replica.traffic()
+
+    async def take_fallback_counts(self) -> FallbackUse:
+        """How often its models and their fallbacks have answered since the last call."""
+        predictor = self._replica.predictor
+        return predictor.fallback_counts.take(predictor.has_fallback)
 
     async def take_inputs(self) -> dict[str, NamedCounts]:
         """What its models have read and answered since the last call, by package digest."""
@@ -319,6 +325,11 @@ def outcomes(
 def traffic(places: Iterable[int], timeout_s: float = 10.0) -> list[Traffic]:
     """What each replica has counted of its models since its start."""
     return _call_all(places, timeout_s, "traffic")
+
+
+def take_fallback_counts(places: Iterable[int], timeout_s: float = 10.0) -> list[FallbackUse]:
+    """How often the models of each replica and their fallbacks answered since the last call."""
+    return _call_all(places, timeout_s, "take_fallback_counts")
 
 
 def take_inputs(

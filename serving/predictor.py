@@ -40,6 +40,7 @@ from tondo.serving.models.fallback import (
     constant_instead,
     fitted,
 )
+from tondo.serving.models.fallback_counts import FallbackCounts
 from tondo.serving.models.model import Check, LoadedModel, Reader, Scored, Version, on_arm
 from tondo.serving.models.suspension import WatchedModels
 from tondo.serving.prediction_logs.records import Entry
@@ -120,6 +121,7 @@ class Predictor:
         self.policies: Policies = NO_POLICIES
         self.may_wait = False
         self.degraded = Counter[str]()
+        self.fallback_counts = FallbackCounts()
 
     @property
     def loaded(self) -> Loaded:
@@ -145,8 +147,9 @@ class Predictor:
         try:
             trial = self._loaded.trials.get(name)
             if trial is not None:
-                return self._tried(trial, name, body, request_id, explain)
-            return self._predicted(name, body, request_id, explain)
+                answer = self._tried(trial, name, body, request_id, explain)
+            else:
+                answer = self._predicted(name, body, request_id, explain)
         except Exception as error:
             policy, now = self.policies.get(name), self.clock.now()
             if isinstance(error, UnknownModel) and policy is not None and policy.chain:
@@ -156,6 +159,8 @@ class Predictor:
                 raise
             self._count_fallback(name, instead.scored)
             return self._fallback_answer(instead, request_id, explain)
+        self.fallback_counts.by_model[name] += 1
+        return answer
 
     def _chained(
         self, policy: ServingPolicy, request: Request, request_id: str, explain: bool
@@ -193,7 +198,9 @@ class Predictor:
         Raises DeadlinePassed, and Unavailable while the model is suspended after repeated failures.
         """
         current_deadline().check()
-        return self._timed(name, model.check, model.predict, matrix)
+        scores = self._timed(name, model.check, model.predict, matrix)
+        self.fallback_counts.by_model[name] += 1
+        return scores
 
     def constant(self, name: str, error: Exception) -> Scored | None:
         """The fallback constant for one row after such an error, or None if there is none."""
@@ -274,6 +281,7 @@ class Predictor:
 
     def _count_fallback(self, name: str, scored: Scored) -> None:
         self.degraded[name] += 1
+        self.fallback_counts.add_fallback(name, scored.degradation.reason)
         self._metrics.count("tondo_degraded_total", level="4")
         self._metrics.count("tondo_fallbacks_total", reason=scored.degradation.reason)
 

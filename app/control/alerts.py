@@ -26,6 +26,7 @@ AutomationKind = Literal["materialization", "training"]
 PAUSES: Mapping[str, int] = {
     **dict.fromkeys(get_args(OutageKind), 10 * MINUTE),
     "budget": RECENT,
+    "fallback": 10 * MINUTE,
     "late": RECENT,
     "spent": DAY,
 }

@@ -12,7 +12,7 @@ from tondo.training.gallery import Metric, ModelVersion
 
 Facts = dict[str, Any]
 AlertKind = Literal[
-    "budget", "data", "drift", "late", "rollout", "skew", "spent", "stale", "unserved"
+    "budget", "data", "drift", "fallback", "late", "rollout", "skew", "spent", "stale", "unserved"
 ]
 CHOICES = {"alert": get_args(AlertKind)}
 """The values of names that have only a few."""

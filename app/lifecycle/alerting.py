@@ -31,6 +31,7 @@ from tondo.app.lifecycle.background_jobs import job_alerts
 from tondo.app.lifecycle.check_ledger import CheckLedger
 from tondo.app.lifecycle.data_alerts import skew_alerts, stale_alerts
 from tondo.app.lifecycle.expected_data import expectation_alerts
+from tondo.app.lifecycle.fallback_alerts import FallbackCheck
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
@@ -59,12 +60,15 @@ class Alerting:
         self._levels = LevelLedger(platform.home.levels)
         self._book = AlertBook(platform.home.alerts)
         self._ledger = CheckLedger(platform.home.alert_checks, self._exists)
-        # These read the lake, which the control loop must not wait for.
-        slow = {"data": expectation_alerts, "skew": skew_alerts, "stale": stale_alerts}
+        # These read the lake or ask the replicas, which the control loop must not wait for.
+        slow: dict[str, Check] = {
+            "data": partial(expectation_alerts, platform),
+            "skew": partial(skew_alerts, platform),
+            "stale": partial(stale_alerts, platform),
+            "fallback": FallbackCheck(platform),
+        }
         self._background = {
-            name: BackgroundCheck(
-                partial(_run, partial(check, platform)), self._clock, _DATA_TIMING
-            )
+            name: BackgroundCheck(partial(_run, check), self._clock, _DATA_TIMING)
             for name, check in slow.items()
         }
         self.delivery = Delivery(platform)

@@ -29,6 +29,7 @@ _CHECKED: Mapping[str, str] = {
     "materialization": "scheduled materializations",
     "replicas": "replicas",
     "rollout": "rollouts",
+    "fallback": "fallbacks",
     "skew": "served features",
     "stale": "freshness",
     "store": "the online store",

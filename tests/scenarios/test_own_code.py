@@ -70,6 +70,34 @@ def test_failing_code_harms_no_other_model(
     wait_until(is_reported, 60, "the status has the reason")
     assert "its code failed" in team.tondo("why", "Deployment/returns")
     assert team.api.model("coded.returns")["code"]["class"] == "rule:Rule"
+    check_fallback_alert(team, path)
+
+
+def check_fallback_alert(team: Installation, path: str) -> None:
+    """Behind a fallback, the failing model answers every request, and raises an alert."""
+    deployment = team.api.resource("Deployment", "returns")
+
+    def apply(**changes: object) -> None:
+        metadata = {name: deployment["metadata"][name] for name in ("name", "project")}
+        resource = {"apiVersion": "tondo/v1", "kind": "Deployment", "metadata": metadata}
+        resource["spec"] = {**deployment["spec"], **changes}
+        team.api.ask("POST", "/apply", {"resources": [resource], "reason": "a test"})
+
+    def is_open() -> bool:
+        return any(a["kind"] == "fallback" and a["ended"] is None for a in team.api.alerts())
+
+    apply(fallback={"constant": 0.5})
+    row = {"entities": {"customer_id": "c1"}, "request": {"amount": -1, "items": 1}}
+    with team.client() as client:
+        wait_until(lambda: client.post(path, json=row).status_code == 200, 30, "the fallback")
+
+        def has_alert() -> bool:
+            assert client.post(path, json=row).json()["predictions"] == [0.5]
+            return is_open()
+
+        wait_until(has_alert, 120, "the fallback has an alert")
+    apply()
+    wait_until(lambda: not is_open(), 120, "the alert ends with the fallback")
 
 
 def test_a_fitted_pipeline_is_imported(platform: Installation, tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ FAULTS = {
     "a model raises errors": [
         "integration/test_serving_degradation::test_predictions_come_whatever_fails",
         "unit/test_app_alert_causes::test_what_is_wrong_is_found_in_the_state",
+        "scenarios/test_own_code::test_failing_code_harms_no_other_model",
     ],
     "answers are late": ["unit/test_app_alert_causes::test_what_is_wrong_is_found_in_the_state"],
     "a new version does worse": [

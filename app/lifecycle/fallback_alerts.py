@@ -1,0 +1,90 @@
+"""Finds models whose fallback answers in their place, which availability counts as success."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from tondo.app.control.alerts import PAUSES, Alert, Finding, Unknown
+from tondo.app.control.policies import served_models
+from tondo.app.control.resources import Resource
+from tondo.app.platform.compose import Platform
+from tondo.serving.models.fallback_counts import FallbackUse
+
+_ENOUGH = 10
+"""A model is judged each time that it has had at least so many requests."""
+_MOST_SHARE = 0.1
+_TIMEOUT_S = 10.0
+_log = logging.getLogger("tondo.control")
+
+
+@dataclass(slots=True)
+class _Answers:
+    """The answers for one model since it was last judged, and the problem that was found then.
+
+    ``problem`` is empty if there was none, and None before the first judgement.
+    """
+
+    total: int = 0
+    fallbacks: int = 0
+    reason: str = ""
+    problem: str | None = None
+
+    def judge(self) -> None:
+        if self.total < _ENOUGH:
+            return
+        text = f"the fallback gave {self.fallbacks:,} of the last {self.total:,} answers"
+        is_frequent = self.fallbacks > _MOST_SHARE * self.total
+        self.problem = f"{text} ({self.reason})" if is_frequent else ""
+        self.total = self.fallbacks = 0
+
+
+class FallbackCheck:
+    """Raises an alert for each deployment whose fallback gives over a tenth of its answers."""
+
+    def __init__(self, platform: Platform) -> None:
+        self._platform = platform
+        self._answers: dict[str, _Answers] = {}
+
+    def __call__(self) -> Iterator[Finding]:
+        """Asks the replicas. A model without enough new requests keeps its last result."""
+        with self._platform.catalog() as catalog:
+            deployments = [each for each in catalog.resources("Deployment") if _has_fallback(each)]
+        models = served_models(deployments)
+        self._answers = {model: self._answers.get(model, _Answers()) for model in models}
+        self._add(take_counts(self._platform) if models else ())
+        for model, deployment in models.items():
+            answers, address = self._answers[model], deployment.address
+            answers.judge()
+            if answers.problem is None:
+                yield Unknown(address)
+            elif answers.problem:
+                hint = f"Run: tondo why {address}"
+                yield Alert(address, "fallback", answers.problem, hint, pause=PAUSES["fallback"])
+
+    def _add(self, replicas: Iterable[FallbackUse]) -> None:
+        for counts in replicas:
+            for model in counts.keys() & self._answers.keys():
+                answers, (own, fallbacks, reason) = self._answers[model], counts[model]
+                answers.total += own + fallbacks
+                answers.fallbacks += fallbacks
+                answers.reason = reason or answers.reason
+
+
+def take_counts(platform: Platform) -> list[FallbackUse]:
+    """What each replica has counted since the last call; nothing while they do not answer."""
+    if platform.cluster() is None:
+        return []
+    from tondo.serving.on_ray import take_fallback_counts
+
+    try:
+        return take_fallback_counts(platform.settings.serving.places, _TIMEOUT_S)
+    except Exception as error:  # replicas that do not answer have an alert of their own
+        _log.info("Serve does not answer: %s", type(error).__name__)
+        return []
+
+
+def _has_fallback(deployment: Resource) -> bool:
+    fallback = deployment.spec.get("fallback") or {}
+    return bool(fallback.get("model")) or fallback.get("constant") is not None
