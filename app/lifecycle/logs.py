@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
+from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.times import written
 from tondo.features.durations import SECOND
@@ -41,9 +42,13 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Da
     access = LogAccess(platform, who, 0 if request else since)
     lines = [line for line in lines if _has_request_id(line, request) and access.allows_line(line)]
     warnings = [_missing_node_warning(node, platform.clock.now()) for node in silent]
-    rows = [(line["time"], _of_line(line)) for line in (*lines, *warnings)]
+    rows = [(line["time"], _of_line(line)) for line in lines]
     if request:
         rows += _predictions(platform, request, access)
+    # A request that came after the start has no earlier lines.
+    if cluster is not None and not (request and any(at >= cluster.started_at for at, _ in rows)):
+        warnings += earlier_run_warnings(platform, cluster.started_at, since)
+    rows += [(warning["time"], _of_line(warning)) for warning in warnings]
     return [row for _, row in sorted(rows, key=itemgetter(0))]
 
 
@@ -57,6 +62,19 @@ def _missing_node_warning(node: str, now: int) -> Data:
     message = "this node did not answer, so its log lines are missing"
     fields = {"level": "WARNING", "logger": "tondo.logs", "message": message, "node": node}
     return {"time": now / SECOND, **fields}
+
+
+def earlier_run_warnings(platform: Platform, started_at: float, since: int) -> list[Data]:
+    """A warning if the platform also ran after ``since`` (UTC µs) and before its start (s).
+
+    Ray begins a new log folder at each start, next to those of any other cluster on the machine.
+    """
+    downtime = LevelLedger(platform.home.levels).coverage(platform.clock.now()).downtime
+    if not any(since < period.start < started_at * SECOND for period in downtime):
+        return []
+    message = "the platform was started at this time, and earlier log lines are not included"
+    fields = {"level": "WARNING", "logger": "tondo.logs", "message": message, "node": ""}
+    return [{"time": started_at, **fields}]
 
 
 def _of_line(line: Mapping[str, Any]) -> Data:

@@ -9,8 +9,12 @@ from typing import Any
 
 from tests.learnable_flights import flights_frame
 from tests.learnt import learnt
+from tests.unit.test_app_downtime import door
 from tests.unit.test_app_explaining import served
-from tondo.app.lifecycle.logs import lines_in
+from tondo.app.control.level_ledger import LevelLedger
+from tondo.app.lifecycle.logs import earlier_run_warnings, lines_in
+from tondo.app.platform.compose import open_platform
+from tondo.features.durations import HOUR, SECOND
 from tondo.training.trainers.xgboost import LocalTrainer
 
 
@@ -36,6 +40,19 @@ def test_only_lines_of_the_platform_are_found(tmp_path: Path) -> None:
     os.utime(old, (9, 9))
     assert list(lines_in(tmp_path, 'a"1', 10)) == wanted
     assert len(list(lines_in(tmp_path, "", 10))) == 3
+
+
+def test_lines_from_before_a_start_are_reported_as_missing() -> None:
+    """Only if the platform ran before, in the time that was asked for."""
+    platform = open_platform()
+    now, ledger = platform.clock.now(), LevelLedger(platform.home.levels)
+    first, stopped, second = now - 5 * HOUR, now - 3 * HOUR, now - HOUR
+    ledger.observe([door("first", first, stopped)], stopped)
+    assert earlier_run_warnings(platform, first / SECOND, 0) == []
+    ledger.observe([door("second", second, now)], now)
+    (warning,) = earlier_run_warnings(platform, second / SECOND, first)
+    assert "earlier log lines are not included" in warning["message"]
+    assert earlier_run_warnings(platform, second / SECOND, stopped + HOUR) == []
 
 
 def test_the_predictions_of_a_request_are_known(tmp_path: Path, tondo: Any) -> None:

@@ -6,6 +6,7 @@ import re
 import shlex
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pyarrow as pa
@@ -53,7 +54,7 @@ def teams(tmp_path: Path, tondo: Tondo) -> TwoProjects:
 
 def on_nodes(monkeypatch: pytest.MonkeyPatch, lines: list[Any], silent: list[str]) -> None:
     """Stands in for Ray, which fetches the log lines from the nodes."""
-    monkeypatch.setattr(Platform, "cluster", lambda self: object())
+    monkeypatch.setattr(Platform, "cluster", lambda self: SimpleNamespace(started_at=0))
     monkeypatch.setattr(logs, "logged", lambda *_: ([{**e, "node": "n"} for e in lines], silent))
 
 
