@@ -88,11 +88,15 @@ def drift_alerts(monitors: Iterable[Stored]) -> Iterator[Finding]:
 
 
 def budget_alerts(
-    stored: Sequence[Stored], hour: Mapping[str, Counts], month: Mapping[str, Counts]
+    stored: Sequence[Stored],
+    hour: Mapping[str, Counts],
+    month: Mapping[str, Counts],
+    estimates: Mapping[int, Mapping[str, int]],
 ) -> Iterator[Alert]:
     """The alerts on service levels, given chains, deployments and projects.
 
     ``hour`` has the requests of the last hour by model, ``month`` those of the ``WINDOW``.
+    ``estimates`` has the failures among them that were estimated, by length of time and model.
     """
     failing = {model for model, counts in hour.items() if counts.failed or counts.is_slow}
     failing |= {model for model, counts in month.items() if counts.failed}
@@ -110,6 +114,7 @@ def budget_alerts(
             text = (
                 f"{counts.failed:,} of {counts.requests:,} requests failed in the last hour, "
                 f"{rate:.0f} times as many as the promised {promised:.6g} allows"
+                f"{_estimate_note(estimates.get(RECENT, {}).get(model, 0))}"
             )
             yield Alert(resource.address, "budget", text, hint, pause=PAUSES["budget"])
         if counts.is_slow:
@@ -122,5 +127,11 @@ def budget_alerts(
             text = (
                 f"the error budget is spent: {whole.failed:,} of {whole.requests:,} requests in "
                 f"{WINDOW // DAY} days failed, more than the promised {promised:.6g} allows"
+                f"{_estimate_note(estimates.get(WINDOW, {}).get(model, 0))}"
             )
             yield Alert(resource.address, "spent", text, hint, pause=PAUSES["spent"])
+
+
+def _estimate_note(failures: int) -> str:
+    # Also for 0, because an alert whose words change is delivered again.
+    return f" (failures estimated for downtime: {failures:,})"

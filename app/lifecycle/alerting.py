@@ -113,7 +113,8 @@ class Alerting:
 
     def _budgets(self, now: int) -> Iterable[Finding]:
         hour, month = self._levels.lately(RECENT, now), self._levels.lately(WINDOW, now)
-        return budget_alerts(self._catalog.list("Chain", "Deployment", "Project"), hour, month)
+        stored = self._catalog.list("Chain", "Deployment", "Project")
+        return budget_alerts(stored, hour, month, self._levels.coverage(now).estimates)
 
     def _latest(self, name: str) -> Iterable[Finding]:
         """The last findings of a background check, without those of resources deleted since."""

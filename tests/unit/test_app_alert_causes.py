@@ -36,6 +36,7 @@ from tondo.app.platform.job_outcomes import Outcome
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import Unfinished
 from tondo.features.testing import ManualClock
+from tondo.serving.front_door.report import Report
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 
 TIMEOUT = Verdict("it did not finish within 120 s", again=True, transient=True)
@@ -68,7 +69,7 @@ def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
     assert "no operator" in alerts["rollout"].text
 
     def budgets(hour: Counts, month: Counts) -> dict[str, str]:
-        found = budget_alerts(steady.catalog.list(), {FAMILY: hour}, {FAMILY: month})
+        found = budget_alerts(steady.catalog.list(), {FAMILY: hour}, {FAMILY: month}, {})
         return {alert.kind: alert.text for alert in found}
 
     assert budgets(Counts(100_000, 100), Counts(1_000_000, 500)) == {}
@@ -79,6 +80,17 @@ def test_what_is_wrong_is_found_in_the_state(steady: AlertBench) -> None:
     assert budgets(Counts(1_000, 0, late=200), Counts(1_000)) == {
         "late": "20% of 1,000 answers in the last hour took longer than the promised 50 ms"
     }
+
+
+def test_an_alert_says_which_failures_are_estimated(steady: AlertBench) -> None:
+    """A minute of downtime at one request per second, in which nobody counted anything."""
+    ledger, now = LevelLedger(steady.platform.home.levels), steady.clock.moment
+    for name, start in (("first", now - 3 * MINUTE), ("second", now - MINUTE)):
+        end = start + MINUTE
+        ledger.observe([Report(name, end, [(start, end)], {FAMILY: (60, 0, 0)})], end)
+    alerts = steady.tick()
+    for kind in ("budget", "spent"):
+        assert "estimated for downtime: 60" in alerts[kind].text
 
 
 def test_a_refused_first_version_alerts_until_one_is_served(bench: AlertBench) -> None:
