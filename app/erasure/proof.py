@@ -55,6 +55,7 @@ def redacted(proof: Data, may_see: Callable[[str], bool]) -> Data:
     return {name: value for name, value in proof.items() if name != "backups"} | {
         "projects": list(filter(may_see, proof.get("projects", ()))),
         "places": places,
+        "rows": sum(place["rows"] for place in places),
         "left": left if proof["left"] else [],
         **{name: [] for name in ("undecided", "related", "remains", "materializeAgain")},
     }

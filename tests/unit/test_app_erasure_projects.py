@@ -135,7 +135,9 @@ def test_erasing_across_projects_is_an_explicit_choice(
     assert sorted(alert.resource for alert in alerts) == ["Project/ann", "Project/bob"]
     for project, listed in (("ann", [["ann"]]), ("bob", [["bob"]]), ("carl", [])):
         member = Identity("key:member", {project: Role.VIEWER})
-        assert [proof["projects"] for proof in observations.erasures(shared, member)] == listed
+        proofs = observations.erasures(shared, member)
+        assert [proof["projects"] for proof in proofs] == listed
+        assert all(p["rows"] == sum(place["rows"] for place in p["places"]) for p in proofs)
     for alert in alerts:
         history = tondo(*shlex.split(alert.hint.removeprefix("Run: tondo "))).out
         assert history.count("of one ann_card") == 1
