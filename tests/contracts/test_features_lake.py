@@ -280,3 +280,20 @@ def test_everything_may_be_erased(lake: Lake) -> None:
         lake.append(PLAIN.name, rows("a"), digest="one")
     lake.append(PLAIN.name, rows("b"))
     assert lake.scan(PLAIN.name).num_rows == 1
+
+
+def test_other_encodings_of_a_type_are_accepted(lake: Lake) -> None:
+    """As pandas and Polars write them: large texts and lists, categories, and small integers."""
+    table = pa.table(
+        {
+            "text": pa.array(["a", None], pa.large_string()),
+            "category": pa.array(["x", "y"]).dictionary_encode(),
+            "items": pa.array([["a"], []], pa.large_list(pa.large_string())),
+            "small": pa.array([-3, 127], pa.int8()),
+        }
+    )
+    for _ in range(2):
+        lake.create(TableSpec("lake.encoded", table.schema))
+        lake.append("lake.encoded", table)
+    stored = lake.scan("lake.encoded").to_pylist()
+    assert sorted(stored, key=str) == sorted(2 * table.to_pylist(), key=str)

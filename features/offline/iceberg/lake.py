@@ -40,6 +40,7 @@ from tondo.features.offline.iceberg.relocation import relocate
 from tondo.features.offline.iceberg.rewriting import Exchange, compacted, replaced
 from tondo.features.offline.iceberg.snapshots import expire
 from tondo.features.offline.iceberg.tables import (
+    as_stored,
     bucketed,
     iceberg_schema,
     partition_spec,
@@ -158,7 +159,7 @@ class IcebergLake:
     def _widen(self, table: TableSpec) -> bool:
         """Tries to add missing columns; returns False if there are none."""
         current = self._table(table.name)
-        fields = spec_of(table.name, current).lacking(table)
+        fields = spec_of(table.name, current).lacking(as_stored(table))
         if len(fields):
             change = Change(current)
             with change.update_schema() as update:

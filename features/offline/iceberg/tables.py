@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
@@ -80,13 +81,22 @@ def spec_of(name: str, table: Table) -> TableSpec:
     """The TableSpec of an Iceberg table."""
     schema = table.schema()
     order = tuple(str(schema.find_column_name(f.source_id)) for f in table.sort_order().fields)
-    columns = schema_to_pyarrow(schema, include_field_ids=False)
-    arrow = pa.schema([pa.field(column.name, _plain(column.type)) for column in columns])
+    arrow = _arrow_schema(schema)
     for partition in table.spec().fields:
         if isinstance(partition.transform, BucketTransform):
             key = schema.find_column_name(partition.source_id)
             return TableSpec(name, arrow, key, partition.transform.num_buckets, order)
     return TableSpec(name, arrow, None, 0, order)
+
+
+def as_stored(table: TableSpec) -> TableSpec:
+    """The layout with the types that its columns are read back in, such as string for any text."""
+    return replace(table, schema=_arrow_schema(iceberg_schema(table)))
+
+
+def _arrow_schema(schema: Schema) -> pa.Schema:
+    columns = schema_to_pyarrow(schema, include_field_ids=False)
+    return pa.schema([pa.field(column.name, _plain(column.type)) for column in columns])
 
 
 def _plain(kind: pa.DataType) -> pa.DataType:
