@@ -12,7 +12,7 @@ CHAT = {"model": "echo", "messages": [{"role": "user", "content": "hi"}]}
 
 def test_services_come_back_after_a_crash(tmp_path):
     """A gateway that cannot start must not take the platform or MLflow with it."""
-    with installed(tmp_path) as platform:
+    with installed(tmp_path, TONDO_HTTP_API="on") as platform:
 
         def statuses():
             with platform.client() as client:
