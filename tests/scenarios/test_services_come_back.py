@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
+import psutil
 import pytest
 
 from tests.installation import installed, wait_until
@@ -28,8 +31,11 @@ def test_services_come_back_after_a_crash(tmp_path):
             platform.tondo(service, "start")
         wait_until(lambda: statuses() == (200, 200), 30, "both services answer")
 
-        for process in platform.processes():  # as in a power cut
-            process.kill()
+        processes = platform.processes()
+        for process in processes:  # as in a power cut
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
+        psutil.wait_procs(processes, timeout=60)  # a dying process still holds its ports
         config = platform.home / "llm" / "gateway.yaml"
         valid = config.read_text()
         config.write_text("models: [")
