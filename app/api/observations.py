@@ -90,7 +90,7 @@ def erasures(platform: Installed, who: Caller) -> list[Data]:
     """The proofs of all erasures, the latest first."""
     home = homes_in(platform)
     may_see = partial(who.may, Role.VIEWER)
-    found = [
+    visible_proofs = [
         proof
         for proof in proofs(platform.home.erasures)
         if any(map(may_see, [home(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
@@ -98,4 +98,4 @@ def erasures(platform: Installed, who: Caller) -> list[Data]:
     with platform.catalog() as catalog:
         projects = {each.project for each in catalog.resources("Project", "Source", "ModelFamily")}
     sees_all = all(map(may_see, projects - {""}))
-    return [proof if sees_all else redacted(proof, may_see) for proof in reversed(found)]
+    return [proof if sees_all else redacted(proof, may_see) for proof in reversed(visible_proofs)]

@@ -73,7 +73,7 @@ class FallbackCheck:
 
 
 def take_counts(platform: Platform) -> list[FallbackUse]:
-    """What each replica has counted since the last call; nothing while they do not answer."""
+    """Returns and resets each replica's counts. The list is empty if they cannot be reached."""
     if platform.cluster() is None:
         return []
     from tondo.serving.on_ray import take_fallback_counts

@@ -97,10 +97,10 @@ class Training(Calls):
         if project is not None or in_ray_job() or not model_files(Path.cwd()):
             return
         try:
-            about = self._do(operations.resources.show, kind="ModelFamily", name=model)
+            family = self._do(operations.resources.show, kind="ModelFamily", name=model)
         except TondoError:  # it is not applied, or the training reports the same error
             return
-        origin, owner = about["metadata"]["origin"], about["metadata"]["project"]
+        origin, owner = family["metadata"]["origin"], family["metadata"]["project"]
         if origin and owner == project_here(Path.cwd()) and self._is_other_code(Path(origin)):
             _log.warning(
                 "warning: this trains the applied code (%s), not the code in this folder. To "
