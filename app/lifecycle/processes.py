@@ -69,8 +69,13 @@ def memory_of(processes: Iterable[psutil.Process]) -> int:
 
 
 def lives(process: psutil.Process) -> bool:
-    """Whether the process is running; a zombie is not."""
+    """Whether any thread of the process is running.
+
+    Linux shows a process as a zombie once its main thread has ended, but it keeps its ports until
+    the last thread has ended too.
+    """
     try:
-        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
+        is_zombie = process.status() == psutil.STATUS_ZOMBIE
+        return process.is_running() and (not is_zombie or process.num_threads() > 1)
     except psutil.Error:
         return False

@@ -31,11 +31,9 @@ def test_services_come_back_after_a_crash(tmp_path):
             platform.tondo(service, "start")
         wait_until(lambda: statuses() == (200, 200), 30, "both services answer")
 
-        processes = platform.processes()
-        for process in processes:  # as in a power cut
+        for process in platform.processes():  # some are still dying when `up` runs
             with suppress(psutil.NoSuchProcess):
                 process.kill()
-        psutil.wait_procs(processes, timeout=60)  # a dying process still holds its ports
         config = platform.home / "llm" / "gateway.yaml"
         valid = config.read_text()
         config.write_text("models: [")

@@ -22,7 +22,7 @@ import psutil
 import pytest
 
 from tests.conftest import Tondo
-from tests.installation import ROOT
+from tests.installation import ROOT, wait_until
 from tests.ports import free_port
 from tondo.app.access.keys import ensure_operator_key, write_private
 from tondo.app.access.provider_secrets import bring_back
@@ -322,6 +322,26 @@ def test_a_process_that_will_not_end_is_made_to(platform: Platform) -> None:
         stubborn = psutil.Process(process.pid)
         assert end([stubborn], grace_s=0.2) == []
         assert not lives(stubborn)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux shows such a process as a zombie")
+def test_a_process_is_ended_even_if_its_main_thread_is_gone() -> None:
+    """A killed process is in this state for a moment, and still holds its ports."""
+    port = free_port()
+    code = (
+        f"import ctypes, socket, threading; server = socket.create_server(('127.0.0.1', {port}));"
+        "threading.Thread(target=threading.Event().wait).start();"
+        "ctypes.CDLL(None).pthread_exit(None)"
+    )
+    with subprocess.Popen([sys.executable, "-c", code]) as child:
+        process = psutil.Process(child.pid)
+        try:
+            wait_until(lambda: process.status() == psutil.STATUS_ZOMBIE, 30, "the thread ends")
+            assert not is_free(port)
+            assert end([process], grace_s=5) == []
+            assert is_free(port)
+        finally:
+            child.kill()
 
 
 def test_settings_in_force_are_those_of_the_cluster(
