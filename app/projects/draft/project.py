@@ -12,8 +12,9 @@ import pyarrow.parquet as pq
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.choices import Choices, Facts, History, choose
 from tondo.app.projects.draft.outcomes import Outcome
+from tondo.app.projects.draft.source_text import word
 from tondo.app.projects.draft.tables import SERIES, Table, read_tables
-from tondo.app.projects.draft.writing import files, word
+from tondo.app.projects.draft.writing import files
 from tondo.features.reading.format import Format
 
 Ask = Callable[[str, Sequence[str]], str]

@@ -4,25 +4,18 @@ from __future__ import annotations
 
 import json
 import re
-import unicodedata
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime, timedelta
 
-import numpy as np
-
+from tondo.app.projects.draft.calendar_features import calendar_features
 from tondo.app.projects.draft.choices import Choices, Facts, History
-from tondo.app.projects.draft.outcomes import Outcome
+from tondo.app.projects.draft.model_file import model_file
+from tondo.app.projects.draft.source_text import WIDTH, literal, word
 from tondo.app.projects.draft.tables import Column, Table
-from tondo.features.durations import DAY, HOUR, SECOND, duration
+from tondo.features.durations import DAY, HOUR, duration
 from tondo.features.reading.preview import python_type
 
 _KEY = re.compile(r"_(id|key|code|no|nr|num|number)$")
 _UNITS = (("days", DAY), ("hours", HOUR))
-_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_SHARES = (0.7, 0.85)
-"""Where validation and test begin in a table with times."""
-_FEW_ROWS = 5_000
-_WIDTH = 92
 _TO_PREDICT = "  # what the model predicts"
 
 
@@ -32,18 +25,11 @@ def files(project: str, choices: Choices, question: str) -> dict[str, str]:
     family = f"{project}.{name}"
     return {
         "definitions.py": _definitions(choices, name),
-        f"models/{name}/model.py": _model(choices, family, name, question),
+        f"models/{name}/model.py": model_file(choices, family, name, question),
         "deployment.yaml": _DEPLOYMENT.format(name=name, family=family),
         "project.yaml": _PROJECT.format(project=project, question=json.dumps(question)),
         "test_definitions.py": _test(choices, name),
     }
-
-
-def word(name: str) -> str:
-    """A column's name as the name of a feature: ASCII letters, digits and single underscores."""
-    text = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode()
-    text = re.sub(r"[^A-Za-z0-9]+", "_", text).strip("_")
-    return text if text[:1].isalpha() else f"x_{text}".rstrip("_")
 
 
 def _definitions(choices: Choices, name: str) -> str:
@@ -61,7 +47,7 @@ def _definitions(choices: Choices, name: str) -> str:
         members.append(f"this_{name}")
     lag = f", lag={_span(choices.ahead)}" if choices.ahead else ""
     service = f'{name}_inputs = f.FeatureService("{name}_inputs", [{", ".join(members)}]{lag})'
-    if len(service) > _WIDTH:
+    if len(service) > WIDTH:
         lines = "".join(f"        {member},\n" for member in members)
         more = f"    {lag[2:]},\n" if lag else ""
         head = f'{name}_inputs = f.FeatureService(\n    "{name}_inputs",\n'
@@ -78,7 +64,7 @@ def _keys(about: History | Facts) -> tuple[str, ...]:
 
 def _key(columns: Sequence[Column]) -> str:
     name = _entity([column.name for column in columns])
-    keys = [_text(column.name) for column in columns]
+    keys = [literal(column.name) for column in columns]
     types = [python_type(column.dtype) for column in columns]
     if len(columns) > 1:
         return f'{name} = f.Entity("{name}", key=({", ".join(keys)}), type=({", ".join(types)}))'
@@ -98,10 +84,10 @@ def _entity(keys: Sequence[str]) -> str:
 def _source(table: Table, time: str, choices: Choices) -> str:
     lines = [f'"{table.name}"', f'table="lake.{table.name}"']
     lines += [f'event_time="{time}"'] if time else []
-    lines += [f"{option}={_text(value)}" for option, value in table.format.given().items()]
+    lines += [f"{option}={literal(value)}" for option, value in table.format.given().items()]
     label = choices.outcome.column.name if table is choices.main else ""
     schema = [
-        f"{_text(name)}: {python_type(dtype)},{_TO_PREDICT if name == label else ''}"
+        f"{literal(name)}: {python_type(dtype)},{_TO_PREDICT if name == label else ''}"
         for name, dtype in table.schema().items()
     ]
     body = "".join(f"    {line},\n" for line in lines)
@@ -140,12 +126,13 @@ def _view(name: str, entity: str, source: str, features: Mapping[str, str]) -> s
 def _request(choices: Choices, name: str) -> str:
     """The view of what requests bring, and of their time."""
     features = dict(_inputs(choices))
-    for part in _calendar(choices.main.columns[choices.time]) if choices.time else ():
-        features.setdefault(part, f"f.query_time().{part}()")
+    if choices.time:
+        for part, expression in calendar_features(choices.main, choices.time).items():
+            features.setdefault(part, expression)
     if not features:
         return ""
     types = {n: python_type(choices.main.columns[n].dtype) for n in choices.inputs}
-    fields = "".join(f"        {_text(n)}: {t},\n" for n, t in types.items())
+    fields = "".join(f"        {literal(n)}: {t},\n" for n, t in types.items())
     request = f"{{\n{fields}    }}" if fields else "{}"
     return (
         f'this_{name} = f.RequestView(\n    "this_{name}",\n    request={request},\n'
@@ -164,18 +151,8 @@ def _inputs(choices: Choices) -> Iterator[tuple[str, str]]:
             yield word(name), _column(name)
 
 
-def _calendar(time: Column) -> Iterator[str]:
-    """The parts of the time that come again within the data."""
-    times = time.times
-    yield "weekday"
-    if len(np.unique(times // HOUR % 24)) > 1:
-        yield "hour"
-    if times.max() - times.min() > 365 * DAY:
-        yield "month"
-
-
 def _column(name: str) -> str:
-    return f"f.col({_text(name)})"
+    return f"f.col({literal(name)})"
 
 
 def _pairs(features: Mapping[str, str]) -> str:
@@ -187,88 +164,15 @@ def _span(window: int) -> str:
     return f"f.{unit}({window // size})"
 
 
-def _model(choices: Choices, family: str, name: str, question: str) -> str:
-    main, outcome = choices.main, choices.outcome
-    spine = [f'table="lake.{main.name}"']
-    spine += [f'time="{choices.time}"'] if choices.time else []
-    spine += [f"label={_label(outcome)}"]
-    imports, moments = [], ""
-    if choices.time:
-        moments = f"{_moments(main.columns[choices.time], outcome)}\n\n"
-        imports.append("from datetime import datetime\n")
-        split = "TimeSplit(train=(START, VALIDATE), validate=(VALIDATE, TEST), test=(TEST, END))"
-    else:
-        by = [_text(column) for column in choices.by]
-        columns = by[0] if len(by) == 1 else f"({', '.join(by)})"
-        shares = ", validate=0.15, test=0.2" if main.rows < _FEW_ROWS else ""
-        split = f"RandomSplit(by={columns}{shares})"
-    if outcome.happened is not None:
-        imports.append("from tondo.features import col")
-    names = ", ".join(sorted(["CanvasModel", "Spine", split.partition("(")[0]]))
-    imports.append(f"from tondo.training import {names}")
-    arguments = {
-        "family": _text(family),
-        "service": f'"{name}_inputs"',
-        "spine": f"Spine({', '.join(spine)})",
-        "split": split,
-        "answer": "" if outcome.answer == "probability" else f'"{outcome.answer}"',
-        "parameters": _SMALL if main.rows < _FEW_ROWS else _LARGE,
-        "rounds": "1000",
-        "early_stopping": "50",
-        "description": _text(question),
-    }
-    lines = "".join(_argument(key, value) for key, value in arguments.items() if value)
-    head = "\n".join([f'"""{question}"""\n', *imports])
-    return f"{head}\n\n{moments}MODEL = CanvasModel(\n{lines})\n"
-
-
-def _argument(name: str, value: str) -> str:
-    """An argument in a line of its own, or in several if it is long."""
-    if len(name) + len(value) < _WIDTH or not value.endswith(")"):
-        return f"    {name}={value},\n"
-    call, _, inside = value[:-1].partition("(")
-    parts = re.split(r", (?=\w+=)", inside)
-    return f"    {name}={call}(\n{''.join(f'        {part},{chr(10)}' for part in parts)}    ),\n"
-
-
-_SMALL = '{"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}'
-_LARGE = '{"eta": 0.1, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.8}'
-
-
-def _label(outcome: Outcome) -> str:
-    name = _text(outcome.column.name)
-    return name if outcome.happened is None else f"col({name}) == {_text(outcome.happened)}"
-
-
-def _moments(time: Column, outcome: Outcome) -> str:
-    """Where training, validation and test begin, and where the test ends."""
-    known = np.asarray(outcome.column.values.is_valid())
-    times = np.sort(np.asarray(time.values.cast("int64"))[known])
-    last = len(times) - 1
-    moments = [int(times[int(share * last)]) for share in (0.0, *_SHARES, 1.0)]
-    step = DAY if moments[3] - moments[0] > 30 * DAY else SECOND
-    moments = [moment // step * step for moment in (*moments[:3], moments[3] + step)]
-    lines = [
-        f'{name} = datetime.fromisoformat("{(_EPOCH + timedelta(microseconds=at)).isoformat()}")'
-        for name, at in zip(("START", "VALIDATE", "TEST", "END"), moments, strict=True)
-    ]
-    return "\n".join(lines)
-
-
-def _text(value: object) -> str:
-    """A text or number as Python source."""
-    return json.dumps(value, ensure_ascii=False)
-
-
 def _test(choices: Choices, name: str) -> str:
     """A test of the first history, or of the request."""
     for history in choices.histories:
         keys = {n: history.table.columns[n].values.drop_null()[0].as_py() for n in history.keys}
-        fields = "".join(f"{_text(name)}: {_text(value)}, " for name, value in keys.items())
+        fields = "".join(f"{literal(name)}: {literal(value)}, " for name, value in keys.items())
         length = duration(history.window).replace(" ", "")
         return _HISTORY_TEST.format(
             view=_view_of(history),
-            row=f"{{{fields}{_text(history.time)}: NOON}}",
+            row=f"{{{fields}{literal(history.time)}: NOON}}",
             time=history.time,
             count=f"count_{length}",
         )
@@ -279,7 +183,7 @@ def _test(choices: Choices, name: str) -> str:
     feature, expression = next(_inputs(choices))
     first = columns[0]
     is_plain = expression == _column(first.name)
-    fields = "".join(f"        {_text(n)}: {value!r},\n" for n, value in row.items())
+    fields = "".join(f"        {literal(n)}: {value!r},\n" for n, value in row.items())
     check = (
         f'features["{feature}"] == {row[first.name]!r}' if is_plain else f'"{feature}" in features'
     )

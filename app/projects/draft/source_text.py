@@ -1,0 +1,22 @@
+"""Spells names and values as Python source."""
+
+from __future__ import annotations
+
+import json
+import re
+import unicodedata
+
+WIDTH = 92
+"""The length above which a generated line is wrapped."""
+
+
+def word(name: str) -> str:
+    """A column's name as the name of a feature: ASCII letters, digits and single underscores."""
+    text = unicodedata.normalize("NFKD", name).encode("ascii", "ignore").decode()
+    text = re.sub(r"[^A-Za-z0-9]+", "_", text).strip("_")
+    return text if text[:1].isalpha() else f"x_{text}".rstrip("_")
+
+
+def literal(value: object) -> str:
+    """A string or number as Python source."""
+    return json.dumps(value, ensure_ascii=False)
