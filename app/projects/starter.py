@@ -19,10 +19,13 @@ import pyarrow as pa
 import pyarrow.csv as csv
 
 from tondo.app.errors import BadInput, Conflict
+from tondo.app.projects.gitignore import write_gitignore
 from tondo.features.naming import did_you_mean
 
 _TEMPLATES = Path(__file__).resolve().parents[2] / "examples" / "templates"
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
+_OF_GIT = (".git", ".gitignore")
+"""What a new repository has; a folder with nothing else counts as empty."""
 _HISTORY, _VALIDATE, _TEST, _UNKNOWN = (timedelta(days=days) for days in (60, 21, 14, 7))
 """Days before today at which the data, validation and test begin, and labels end."""
 
@@ -150,7 +153,9 @@ def make_project(folder: Path, template: str, now: datetime) -> str:
         copy_function=shutil.copyfile,
     )
     for file in folder.rglob("*.*"):
-        file.write_text(Template(file.read_text("utf-8")).substitute(words), "utf-8")
+        if not file.relative_to(folder).parts[0].startswith("."):
+            file.write_text(Template(file.read_text("utf-8")).substitute(words), "utf-8")
+    write_gitignore(folder)
     (folder / "data").mkdir()
     starter.write_data(folder / "data", today - _HISTORY, now)
     return name
@@ -164,6 +169,6 @@ def project_name(folder: Path) -> str:
             f"{folder.name!r} is not a valid project name",
             "Use letters, digits and underscores, and start with a letter.",
         )
-    if folder.exists() and any(folder.iterdir()):
+    if folder.exists() and any(each.name not in _OF_GIT for each in folder.iterdir()):
         raise Conflict(f"{folder} is not empty", "Choose a new folder.")
     return name

@@ -1,6 +1,8 @@
-"""The calendar features of a drafted project."""
+"""The calendar features of a drafted project, in the local time of its data."""
 
 from __future__ import annotations
+
+from collections.abc import Iterator
 
 import numpy as np
 
@@ -17,3 +19,13 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
     if times.max() - times.min() > 365 * DAY:
         parts.append("month")
     return {part: f"f.query_time().{part}()" for part in parts}
+
+
+def calendar_notes(table: Table, time: str) -> Iterator[str]:
+    """Says in which time zone the calendar features are computed, if the user named none."""
+    if time and (table.zone or table.format.zone is None):
+        parts = ", ".join(calendar_features(table, time))
+        yield (
+            f"Calendar features ({parts}) use UTC. For local time, add --times with your time "
+            "zone, such as --times Europe/Berlin."
+        )

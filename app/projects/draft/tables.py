@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+import shutil
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
@@ -76,6 +77,8 @@ class Table:
     left_out: Mapping[str, str]
     format: Format
     zone: str = ""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    notes: Sequence[str] = ()
 
     @property
     def rows(self) -> int:
@@ -86,6 +89,13 @@ class Table:
         """The columns with their types."""
         return {name: column.dtype for name, column in self.columns.items()}
 
+    def copy_to(self, folder: Path) -> None:
+        """Copies the table's files into a project's data folder, where ``deploy`` finds them."""
+        if self.path.is_dir():
+            shutil.copytree(self.path, folder / self.name)
+        else:
+            shutil.copyfile(self.path, folder / f"{self.name}{''.join(self.path.suffixes)}")
+
     def as_one_series(self) -> Table:
         """The table with a column that has the same text in all rows.
 
@@ -95,7 +105,9 @@ class Table:
         return replace(self, columns={SERIES: same, **self.columns})
 
 
-def read_tables(paths: Iterable[Path], format: Format) -> list[Table]:
+def read_tables(
+    paths: Iterable[Path], format: Format, time: str = "", predict: str = ""
+) -> list[Table]:
     """The tables in files; each file of a folder is one, and so is a folder in it.
 
     Raises NotFound for a missing path, BadInput for files that cannot be read.
@@ -142,7 +154,15 @@ def _read(path: Path, format: Format) -> Table:
     }
     name = plain(path.name.partition(".")[0])
     name = name if name[:1].isalpha() else f"table_{name}"
-    return Table(name, path, described, left_out, replace(format, sheet=None), zone)
+    return Table(
+        name,
+        path,
+        described,
+        left_out,
+        replace(format, sheet=None),
+        zone,
+        {plain(c.name): c.name for c in columns},
+    )
 
 
 def _typed(files: list[DataFile], types: dict[str, DType], format: Format) -> pa.Table:
