@@ -30,6 +30,7 @@ from tondo.features.language.expressions import (
 )
 from tondo.features.language.scalar_functions import TIME_PARTS
 from tondo.features.language.types import Typed, typed
+from tondo.features.language.zones import local_times
 
 Array = npt.NDArray[Any]
 Mask = npt.NDArray[np.bool_]
@@ -360,6 +361,7 @@ _ANY: dict[str, _Vector] = {
     "eq": _plain(np.equal),
     "ge": _plain(np.greater_equal),
     "gt": _plain(np.greater),
+    "in_zone": local_times,
     "is_in": _is_in,
     "le": _plain(np.less_equal),
     "lt": _plain(np.less),

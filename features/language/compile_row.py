@@ -15,6 +15,7 @@ from tondo.features.language import scalar_functions as scalar
 from tondo.features.language.expressions import Call, Col, Expr, Lit, QueryTime, Ref
 from tondo.features.language.scalar_functions import cosine, dot
 from tondo.features.language.types import Typed, typed
+from tondo.features.language.zones import local_time
 
 RowFunction = Callable[[Mapping[str, Any], int], Any]
 
@@ -163,6 +164,7 @@ _ANY: dict[str, Callable[..., Any]] = {
     "geo_distance": scalar.geo_distance,
     "gt": operator.gt,
     "hash_bucket": scalar.hash_bucket,
+    "in_zone": local_time,
     "le": operator.le,
     "is_in": scalar.is_in,
     "length": len,

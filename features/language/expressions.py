@@ -6,11 +6,13 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any, NoReturn, overload
+from zoneinfo import ZoneInfo
 
 import numpy as np
 
 from tondo.features.dtypes import DType, dtype_of
 from tondo.features.errors import BadInput, DefinitionError
+from tondo.features.language.zones import check_zone
 
 Scalar = bool | int | float | str | None
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -185,12 +187,23 @@ class Expr:
         bounds = _whole("substring", start, 0), _whole("substring", count, 0)
         return Call("substring", (self,), bounds)
 
+    def in_zone(self, zone: str | ZoneInfo | Expr) -> Expr:
+        """The time in a time zone, for a calendar part: ``t.in_zone("Asia/Tokyo").hour()``.
+
+        ``zone`` is an IANA name, or an expression that gives one for each row. An unknown name is
+        refused if it is a constant, and gives the state ``error`` otherwise.
+        """
+        name = wrap(zone.key if isinstance(zone, ZoneInfo) else zone)
+        if isinstance(name, Lit):
+            check_zone(str(name.value))
+        return Call("in_zone", (self, name))
+
     def second(self) -> Expr:
         """The second of a time, 0 to 59."""
         return _call("second", self)
 
     def hour(self) -> Expr:
-        """The hour of a time, 0 to 23, UTC."""
+        """The hour of a time, 0 to 23; in UTC unless it follows ``in_zone``."""
         return _call("hour", self)
 
     def minute(self) -> Expr:
@@ -198,19 +211,19 @@ class Expr:
         return _call("minute", self)
 
     def weekday(self) -> Expr:
-        """The day of the week, Monday 0 to Sunday 6, UTC."""
+        """The day of the week, Monday 0 to Sunday 6; in UTC unless it follows ``in_zone``."""
         return _call("weekday", self)
 
     def month(self) -> Expr:
-        """The month, 1 to 12, UTC."""
+        """The month, 1 to 12; in UTC unless it follows ``in_zone``."""
         return _call("month", self)
 
     def day(self) -> Expr:
-        """The day of the month, 1 to 31, UTC."""
+        """The day of the month, 1 to 31; in UTC unless it follows ``in_zone``."""
         return _call("day", self)
 
     def year(self) -> Expr:
-        """The year, UTC."""
+        """The year; in UTC unless it follows ``in_zone``."""
         return _call("year", self)
 
     def hash_bucket(self, buckets: int) -> Expr:

@@ -33,6 +33,7 @@ def infer(expr: Expr, schema: Mapping[str, DType]) -> DType:
     Raises DefinitionError for unknown names, for operations that a type does not support, and for
     an expression that is always null.
     """
+    _refuse_local_time(expr)
     dtype = typed(expr, schema).dtype
     if dtype == NULL:
         raise DefinitionError(
@@ -50,7 +51,27 @@ def typed(expr: Expr, schema: Mapping[str, DType]) -> Typed:
     if isinstance(expr, QueryTime):
         return Typed(expr, "time")
     assert isinstance(expr, Call)
+    if expr.op not in TIME_PARTS:
+        for arg in expr.args:
+            _refuse_local_time(arg)
     return _RULES[expr.op](expr, tuple(typed(arg, schema) for arg in expr.args))
+
+
+def _refuse_local_time(expr: Expr) -> None:
+    """A time does not carry its zone, so anything but a calendar part would read it as UTC."""
+    if isinstance(expr, Call) and expr.op == "in_zone":
+        raise DefinitionError(
+            "in_zone() must be followed by a calendar part",
+            "Write, for example, in_zone(…).hour(). To compare, subtract or store times, leave "
+            "out in_zone(): they are the same instants in every zone.",
+        )
+
+
+def _in_zone(expr: Call, args: tuple[Typed, ...]) -> Typed:
+    dtypes = tuple(arg.dtype for arg in args)
+    if dtypes != ("time", "str"):
+        raise _refuse(expr.op, dtypes, "a time, and the name of a time zone as a str")
+    return Typed(expr, "time", args)
 
 
 def _lookup(expr: Col | Ref, schema: Mapping[str, DType]) -> DType:
@@ -226,6 +247,7 @@ _RULES: dict[str, Rule] = {
     "fill_null": _unified,
     "hash_bucket": _accepts(("str", "int"), "a str or an int", "int"),
     "if": _choice,
+    "in_zone": _in_zone,
     "is_null": lambda expr, args: Typed(expr, "bool", args),
     "length": _length,
 }
@@ -253,6 +275,8 @@ def _itself_can_fail(value: Typed) -> bool:
     node = value.node
     if not isinstance(node, Call) or node.op in _NEVER_FAIL:
         return False
+    if node.op == "in_zone":
+        return not isinstance(node.args[1], Lit)
     if node.op == "cast":
         return (value.args[0].dtype, value.dtype) not in _SAFE_CASTS
     return not (node.op in _FAIL_FOR_INTEGERS and value.args[0].dtype in ("float", "str"))

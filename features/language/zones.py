@@ -1,0 +1,117 @@
+"""Local times, for ``in_zone``: one time zone database and one look-up for rows and columns.
+
+Zones come from the ``tzdata`` package and never from the operating system, whose copy can differ
+between the machine that trains a model and the one that serves it.
+"""
+
+from __future__ import annotations
+
+import difflib
+from datetime import UTC, datetime, timedelta
+from functools import cache
+from importlib import resources
+from zoneinfo import ZoneInfo
+
+import numpy as np
+import numpy.typing as npt
+import tzdata  # type: ignore[import-untyped]
+
+from tondo.features.durations import DAY, SECOND
+from tondo.features.errors import DefinitionError, ValueStateError
+
+Times = npt.NDArray[np.int64]
+Mask = npt.NDArray[np.bool_]
+
+DATABASE_VERSION: str = tzdata.IANA_VERSION
+"""The release of the IANA time zone database in use, such as ``2025b``."""
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_ONE_SECOND = timedelta(seconds=1)
+_SECONDS_PER_DAY = DAY // SECOND
+_CYCLE = 146_097 * _SECONDS_PER_DAY
+"""400 years in seconds, after which dates and weekdays repeat."""
+_EARLIEST, _LATEST = -4 * _CYCLE, 19 * _CYCLE
+"""The years 370 and 9570: well inside the range of ``datetime``, and outside any zone's history."""
+_INT64 = np.iinfo(np.int64)
+_INT_MIN, _INT_MAX = int(_INT64.min), int(_INT64.max)
+
+
+@cache
+def zone_names() -> frozenset[str]:
+    """The names of all time zones."""
+    return frozenset(resources.files(tzdata).joinpath("zones").read_text("utf-8").split())
+
+
+def check_zone(name: str) -> None:
+    """Raises DefinitionError unless the name is that of a time zone."""
+    if name not in zone_names():
+        raise DefinitionError(
+            f"in_zone({name!r}): unknown time zone",
+            f"Use an IANA name, such as 'Europe/Berlin'. {_suggestion(name)}".strip(),
+        )
+
+
+def _suggestion(name: str) -> str:
+    ending = "/" + name.lower().replace(" ", "_")
+    matches = sorted(zone for zone in zone_names() if f"/{zone.lower()}".endswith(ending))
+    matches = matches or difflib.get_close_matches(name, sorted(zone_names()), n=1)
+    return f"Did you mean {matches[0]!r}?" if matches else ""
+
+
+@cache
+def _zone(name: str) -> ZoneInfo:
+    if name not in zone_names():
+        raise ValueStateError(f"{name!r} is not a time zone")
+    with resources.files(tzdata).joinpath(f"zoneinfo/{name}").open("rb") as file:
+        return ZoneInfo.from_file(file, key=name)
+
+
+def _offset(zone: ZoneInfo, second: int) -> int:
+    """The zone's offset from UTC in µs, at a time in seconds since 1970."""
+    if second > _LATEST:
+        second = _LATEST - (_LATEST - second) % _CYCLE
+    offset = (_EPOCH + timedelta(0, max(second, _EARLIEST))).astimezone(zone).utcoffset()
+    assert offset is not None
+    return offset // _ONE_SECOND * SECOND
+
+
+def local_time(time: int, zone: str) -> int:
+    """What the clocks of a zone show at a time, both in µs since 1970.
+
+    Raises ValueStateError for an unknown zone, and for a result beyond 64 bits.
+    """
+    local = time + _offset(_zone(zone), time // SECOND)
+    if not _INT_MIN <= local <= _INT_MAX:
+        raise ValueStateError("integer overflow")
+    return local
+
+
+def local_times(times: Times, zones: npt.NDArray[np.object_]) -> tuple[Times, None, Mask]:
+    """``local_time`` for columns: the values, no new nulls, and the rows that are errors."""
+    names = zones.tolist()
+    codes = {name: code for code, name in enumerate(dict.fromkeys(names))}
+    zone_codes = np.fromiter(map(codes.__getitem__, names), np.int32, len(names))
+    offsets, errors = np.zeros(len(times), np.int64), np.zeros(len(times), bool)
+    for name, code in codes.items():
+        rows = np.flatnonzero(zone_codes == code)
+        if name in zone_names():
+            offsets[rows] = _offsets(_zone(name), times[rows] // SECOND)
+        else:
+            errors[rows] = True
+    local = times + offsets
+    return local, None, errors | (((times ^ local) & (offsets ^ local)) < 0)
+
+
+def _offsets(zone: ZoneInfo, seconds: Times) -> Times:
+    """``_offset`` of many times, looked up per day except on days when the clocks change.
+
+    No zone changes its offset twice within a day; a test checks that against the database.
+    """
+    days, day_of_row = np.unique(seconds // _SECONDS_PER_DAY, return_inverse=True)
+    starts = (days * _SECONDS_PER_DAY).tolist()
+    first = np.array([_offset(zone, start) for start in starts], np.int64)
+    last = np.array([_offset(zone, start + _SECONDS_PER_DAY - 1) for start in starts], np.int64)
+    offsets: Times = first[day_of_row]
+    changing = (first != last)[day_of_row]
+    offsets[changing] = [_offset(zone, second) for second in seconds[changing].tolist()]
+    return offsets
