@@ -31,7 +31,7 @@ if TYPE_CHECKING:
         Source,
         ViewRole,
     )
-    from tondo.features.durations import days, hours, milliseconds, minutes, seconds
+    from tondo.features.durations import Duration, days, hours, milliseconds, minutes, seconds
     from tondo.features.errors import (
         BadInput,
         Conflict,
@@ -65,6 +65,7 @@ __all__ = [
     "DamagedData",
     "DefinitionError",
     "Delta",
+    "Duration",
     "Entity",
     "Expect",
     "Expr",
@@ -119,7 +120,7 @@ if not TYPE_CHECKING:  # which would take every name for one of these
             "aggregations": "Aggregation approx_distinct approx_quantiles count distinct first "
             "histogram last max mean min stddev sum top_k variance",
             "definitions": "Entity FeatureService FeatureView RequestView Source ViewRole",
-            "durations": "days hours milliseconds minutes seconds",
+            "durations": "Duration days hours milliseconds minutes seconds",
             "expecting": "Expect",
             "errors": "BadInput Conflict DamagedData DefinitionError FeatureError NotFound "
             "TondoError Unavailable",

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import timedelta
 from typing import Any
 
-from tondo.features.checks import check_duration
+from tondo.features.checks import checked_duration
 from tondo.features.dtypes import DType, is_list
+from tondo.features.durations import plain
 from tondo.features.errors import DefinitionError
 from tondo.features.frozen import ByValue
 from tondo.features.language.expressions import Expr, refused, uses_query_time, wrap
@@ -44,10 +46,10 @@ class Aggregation(ByValue):
     group: str | None = None
     quantiles: tuple[float, ...] = ()
 
-    def over(self, window: int) -> Aggregation:
-        """Aggregates only the events of the last ``window`` µs."""
-        check_duration(f"{self.kind}().over({window!r})", "", window)
-        return replace(self, window=window)
+    def over(self, window: int | timedelta) -> Aggregation:
+        """Aggregates only the events of the last ``window``, such as ``days(7)``."""
+        length = checked_duration(f"{self.kind}().over({window!r})", "", window)
+        return replace(self, window=plain(length))
 
     def where(self, condition: Expr) -> Aggregation:
         """Aggregates only the events for which the condition is true; null counts as false."""

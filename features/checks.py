@@ -3,9 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import timedelta
 from typing import Any
 
-from tondo.features.durations import CALENDAR, MILLISECOND
+from tondo.features.durations import (
+    CALENDAR,
+    MILLISECOND,
+    SECOND,
+    Duration,
+    ScaledDuration,
+    duration,
+    from_timedelta,
+    is_duration,
+)
 from tondo.features.errors import DefinitionError
 
 
@@ -28,11 +38,49 @@ def check_duration(place: str, name: str, value: Any, least: int = MILLISECOND) 
 
     Anything below a millisecond is probably a number without its unit, as in ``over(7)``.
     """
-    if value is not None and (type(value) is not int or not least <= value <= CALENDAR):
+    if value is not None and (type(value) not in (int, Duration) or not least <= value <= CALENDAR):
         what = f"{name}={value!r}" if name else repr(value)
         raise DefinitionError(
             f"{place}: {what} is not a duration", "Use, for example, hours(3) or days(7)."
         )
+
+
+def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND) -> Any:
+    """A duration, a ``timedelta`` or a number of µs as an int of µs; None stays None.
+
+    Raises DefinitionError for anything else, and for a number that was evidently meant in
+    another unit.
+    """
+    if isinstance(value, timedelta):
+        value = from_timedelta(value)
+    elif isinstance(value, ScaledDuration) and abs(value) <= CALENDAR:
+        value = Duration(round(float(value)))
+    check_duration(place, name, value, least)
+    if value is None:
+        return None
+    # A finer hop than intended costs memory, but gives no wrong value.
+    if name == "hop" or not lacks_unit(int(value)):
+        return int(value)  # the engines compute with it, which is faster with a plain int
+    if is_duration(value):
+        return value  # so that it passes again when the definition is copied
+    what = f"{name}={value}" if name else str(value)
+    raise DefinitionError(
+        f"{place}: {what} has no unit, and as microseconds it is only {duration(value)}",
+        f"Write seconds({value}), or use milliseconds(), minutes(), hours() or days().",
+    )
+
+
+def lacks_unit(number: int) -> bool:
+    """Whether a number of µs is evidently a count of days or the like, or a usual one of seconds.
+
+    Usual are whole minutes up to an hour, whole hours and whole days; also in milliseconds.
+    """
+    if number % SECOND == 0:
+        return False
+    if number <= 3_600:
+        return 1 < number < 100 or number % 60 == 0
+    is_hours = number % 3_600 == 0 and number % MILLISECOND != 0
+    return is_hours or number % 86_400 == 0 or number % 3_600_000 == 0
 
 
 def check_texts(place: str, **texts: Any) -> None:

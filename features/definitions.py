@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
+from datetime import timedelta
 from typing import Any
 
 from tondo.features.aggregations import (
@@ -18,18 +19,20 @@ from tondo.features.aggregations import (
 )
 from tondo.features.checks import (
     check_choice,
-    check_duration,
     check_kind,
     check_texts,
+    checked_duration,
     set_fields,
     strings,
 )
 from tondo.features.dtypes import DType, dtype_of
+from tondo.features.durations import from_timedelta, is_duration, plain
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import check_lasting
 from tondo.features.frozen import ByValue, Computed, FrozenMap
 from tondo.features.language.derivation import check_size, evaluation_order, infer_in_order, located
 from tondo.features.language.expressions import Expr
+from tondo.features.language.units import Units, says_microseconds
 from tondo.features.naming import checked_column, checked_name, did_you_mean
 from tondo.features.sources import Entity, Source
 from tondo.features.windows import default_hop, hop_of
@@ -51,7 +54,7 @@ Feature = Aggregation | Expr
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FeatureView(Computed):
-    """Features of one entity from one source; ``ttl`` and ``hop`` in µs.
+    """Features of one entity from one source; ``ttl`` and ``hop`` are durations.
 
     ``ttl`` limits the age of features without a window. ``hop`` replaces the default hop of all
     windows and must not exceed that of the shortest.
@@ -73,8 +76,11 @@ class FeatureView(Computed):
         checked_name("feature view", self.name)
         check_kind(f"view {self.name!r}", "entity", self.entity, Entity)
         check_kind(f"view {self.name!r}", "source", self.source, Source)
-        check_duration(f"view {self.name!r}", "ttl", self.ttl)
-        check_duration(f"view {self.name!r}", "hop", self.hop, least=1)
+        set_fields(
+            self,
+            ttl=checked_duration(f"view {self.name!r}", "ttl", self.ttl),
+            hop=checked_duration(f"view {self.name!r}", "hop", self.hop, least=1),
+        )
         check_texts(f"view {self.name!r}", description=self.description, owner=self.owner,
                     deprecated=self.deprecated)  # fmt: skip
         set_fields(
@@ -91,6 +97,9 @@ class FeatureView(Computed):
         if self.source.is_open:
             self.evaluation_order()
         else:
+            units = Units(self.source.view_columns)
+            features = units.convert_all(self.name, self.features, self.evaluation_order())
+            set_fields(self, features=FrozenMap(features))
             self.dtypes()
 
     def _check_feature(self, name: str, feature: Feature) -> None:
@@ -268,6 +277,7 @@ class RequestView(Computed):
         for name, feature in features.items():
             self._check_feature(name, feature)
         order = self.evaluation_order()
+        set_fields(self, features=FrozenMap(Units(fields).convert_all(self.name, features, order)))
         if not self.reads_other_views:
             schema = dict(self.request)
             infer_in_order(self.name, self.features, order, schema)
@@ -313,8 +323,8 @@ class FeatureService(ByValue):
     """The features that one application reads together, and how to replace missing ones.
 
     ``views`` are views, roles, or strings such as ``view:feature`` and ``view:*``.
-    ``max_staleness`` and ``lag`` are in µs. ``on_stale`` is ``default`` or ``error``; ``clock`` is
-    ``wall`` or ``replay``. ``defaults`` are values by ``view:feature``.
+    ``max_staleness`` and ``lag`` are durations. ``on_stale`` is ``default`` or ``error``;
+    ``clock`` is ``wall`` or ``replay``. ``defaults`` are values by ``view:feature``.
     """
 
     name: str
@@ -334,15 +344,32 @@ class FeatureService(ByValue):
         check_kind(place, "views", members, tuple | list)
         check_kind(place, "defaults", self.defaults, Mapping)
         check_texts(place, description=self.description, owner=self.owner)
-        set_fields(self, views=tuple(members), defaults=FrozenMap(self.defaults))
+        defaults = {ref: _default(place, ref, value) for ref, value in self.defaults.items()}
+        set_fields(self, views=tuple(members), defaults=FrozenMap(defaults))
         if not self.views:
             raise DefinitionError(f"{place} has no views", "Add at least one.")
         for member in self.views:
             check_kind(place, "views", member, ServiceMember)
-        check_duration(place, "max_staleness", self.max_staleness, least=1)
-        check_duration(place, "lag", self.lag, least=0)
+        set_fields(
+            self,
+            max_staleness=checked_duration(place, "max_staleness", self.max_staleness, least=1),
+            lag=checked_duration(place, "lag", self.lag, least=0),
+        )
         check_choice(place, "clock", self.clock, ("wall", "replay"))
         check_choice(place, "on_stale", self.on_stale, ("default", "error"))
+
+
+def _default(place: str, ref: str, value: Any) -> Any:
+    """A default is stored as a plain number, and the feature's unit is not known here."""
+    if isinstance(value, timedelta):
+        value = from_timedelta(value)
+    if is_duration(value) and not says_microseconds(str(ref)):
+        raise DefinitionError(
+            f"{place}: the default of {ref} is a duration, but features are plain numbers",
+            "Write it in the feature's unit. A difference of times is in seconds: "
+            "days(7) / seconds(1).",
+        )
+    return plain(value)
 
 
 Definition = Entity | Source | FeatureView | RequestView | FeatureService

@@ -1,6 +1,14 @@
-"""Durations in whole microseconds."""
+"""Durations: numbers of microseconds that remember being lengths of time."""
 
 from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Callable
+from datetime import timedelta
+from functools import cache
+from numbers import Integral, Real
+from typing import Any
 
 from tondo.features.errors import DefinitionError
 
@@ -12,44 +20,204 @@ DAY = 24 * HOUR
 FOREVER = 1 << 63
 CALENDAR = 3_652_059 * DAY
 """The years 1 to 9999: the longest duration allowed."""
+_TIMES_FROM = 10**14
+"""A plain number from here on, added to a duration, is a time (after 1973) and not a length."""
+
+_Operation = Callable[[Any, Any], Any]
 
 
-def milliseconds(count: int) -> int:
-    """``count`` milliseconds, in µs."""
+def plain(number: Any) -> Any:
+    """A duration as a plain ``int`` or ``float``; anything else as it is."""
+    if isinstance(number, Duration):
+        return int(number)
+    return float(number) if isinstance(number, ScaledDuration) else number
+
+
+def _with_unit(number: Any, unit: int = 1) -> Any:
+    if isinstance(number, Integral) and unit == 1:
+        return Duration(int(number))
+    return ScaledDuration(number, unit) if isinstance(number, Real) else number
+
+
+def _unit(number: Any) -> int:
+    return number.unit if isinstance(number, ScaledDuration) else 1
+
+
+def _sum(operation: _Operation, a: Any, b: Any) -> Any:
+    """``+``, ``-`` and ``%``, which keep the unit."""
+    result = operation(plain(a), plain(b))
+    is_time = any(not is_duration(each) and each >= _TIMES_FROM for each in (a, b))
+    return result if is_time else _with_unit(result, max(_unit(a), _unit(b)))
+
+
+def _product(operation: _Operation, a: Any, b: Any) -> Any:
+    result = operation(plain(a), plain(b))
+    length, factor = (a, b) if is_duration(a) else (b, a)
+    if is_duration(factor):
+        return result
+    return _scaled(result, length, 1 / float(factor) if factor else 1)
+
+
+def _quotient(operation: _Operation, a: Any, b: Any) -> Any:
+    result = operation(plain(a), plain(b))
+    return result if is_duration(b) else _scaled(result, a, float(b))
+
+
+def _scaled(result: Any, length: Any, divisor: float) -> Any:
+    """A part of a duration is one too, but ``days(7) / 1e6`` is a number of seconds."""
+    unit = _unit(length) * divisor
+    if is_multiple(unit, SECOND):
+        return result
+    return _with_unit(result, MILLISECOND if math.isclose(unit, MILLISECOND) else _unit(length))
+
+
+def is_multiple(number: float, of: float) -> bool:
+    """Whether a number is one or more times another, apart from rounding errors."""
+    times = number / of
+    return 0.5 < times < math.inf and math.isclose(times, round(times), rel_tol=1e-13)
+
+
+def _methods(rule: Callable[..., Any], operation: _Operation) -> tuple[Any, Any]:
+    """The method for an operator, and the one for its operands in reverse."""
+
+    def apply(a: Any, b: Any, other: Any) -> Any:
+        if getattr(other, "shape", None) == () and other.dtype.kind not in "iuf":
+            return _plainly(operation, a, b)  # such as NumPy's times
+        return rule(operation, a, b) if isinstance(other, Real) else NotImplemented
+
+    return lambda a, b: apply(a, b, b), lambda b, a: apply(a, b, a)
+
+
+def _plainly(operation: _Operation, a: Any, b: Any) -> Any:
+    return operation(plain(a), plain(b))
+
+
+class _Arithmetic:
+    """Operators that give the same numbers as on plain numbers, and keep track of the unit."""
+
+    __slots__ = ()
+    __array_priority__ = -1.0  # above NumPy's scalars, which would drop the unit; below its arrays
+
+    __add__, __radd__ = _methods(_sum, operator.add)
+    __sub__, __rsub__ = _methods(_sum, operator.sub)
+    __mod__, __rmod__ = _methods(_sum, operator.mod)
+    __mul__, __rmul__ = _methods(_product, operator.mul)
+    __truediv__, __rtruediv__ = _methods(_quotient, operator.truediv)
+    __floordiv__, __rfloordiv__ = _methods(_quotient, operator.floordiv)
+    # NumPy's scalars now leave these to the duration too, and `int` does not know them.
+    __lt__, __gt__ = _methods(_plainly, operator.lt)
+    __le__, __ge__ = _methods(_plainly, operator.le)
+    __eq__, __ne__ = _methods(_plainly, operator.eq)[0], _methods(_plainly, operator.ne)[0]
+    __divmod__, __rdivmod__ = _methods(_plainly, divmod)
+
+    def __hash__(self) -> int:
+        return hash(plain(self))
+
+    def __pow__(self, other: Any) -> Any:
+        return plain(self) ** other
+
+    def __neg__(self) -> Any:
+        return _with_unit(-plain(self), _unit(self))
+
+    def __pos__(self) -> Any:
+        return self
+
+    def __abs__(self) -> Any:
+        return _with_unit(abs(plain(self)), _unit(self))
+
+    def __round__(self, digits: Any = None) -> Any:
+        return _with_unit(round(plain(self), digits), _unit(self))
+
+
+class Duration(_Arithmetic, int):
+    """A length of time, as ``days(7)`` returns it: an ``int`` of microseconds.
+
+    In expressions it takes the unit of what it is combined with, so that
+    ``query_time() - ref("last") < days(7)`` means what it says. Sums, multiples and parts of
+    durations are durations, and the ratio of two is a plain number. Put a float on the right, as
+    in ``days(1) * 1.5``: on the left, Python drops the unit.
+    """
+
+    __slots__ = ()
+
+
+class ScaledDuration(_Arithmetic, float):
+    """A duration that was divided, or multiplied by a float: a ``float`` of microseconds.
+
+    ``unit`` is 1,000 after a division by 1,000, which may have been a conversion to milliseconds.
+    """
+
+    unit: int
+
+    def __new__(cls, value: Any, unit: int = 1) -> ScaledDuration:
+        """A duration of ``value`` µs."""
+        self = float.__new__(cls, value)
+        self.unit = unit
+        return self
+
+
+def is_duration(value: Any) -> bool:
+    """Whether it is a result of ``days()`` and the like, or of arithmetic with one."""
+    return isinstance(value, _Arithmetic)
+
+
+def from_timedelta(length: timedelta) -> Duration:
+    """A ``timedelta`` as a duration."""
+    return Duration(length // timedelta(microseconds=1))
+
+
+def milliseconds(count: int) -> Duration:
+    """``count`` milliseconds."""
     return _length("milliseconds", count, MILLISECOND)
 
 
-def seconds(count: int) -> int:
-    """``count`` seconds, in µs."""
+def seconds(count: int) -> Duration:
+    """``count`` seconds."""
     return _length("seconds", count, SECOND)
 
 
-def minutes(count: int) -> int:
-    """``count`` minutes, in µs."""
+def minutes(count: int) -> Duration:
+    """``count`` minutes."""
     return _length("minutes", count, MINUTE)
 
 
-def hours(count: int) -> int:
-    """``count`` hours, in µs."""
+def hours(count: int) -> Duration:
+    """``count`` hours."""
     return _length("hours", count, HOUR)
 
 
-def days(count: int) -> int:
-    """``count`` days of 24 hours, in µs."""
+def days(count: int) -> Duration:
+    """``count`` days of 24 hours."""
     return _length("days", count, DAY)
 
 
-def _length(unit: str, count: int, size: int) -> int:
+def _length(unit: str, count: int, size: int) -> Duration:
+    if is_duration(count):
+        raise DefinitionError(
+            f"{unit}() was given a duration, not a number of {unit}", "Use that duration itself."
+        )
     if type(count) is not int:
         raise DefinitionError(
             f"{unit}({count!r}) is not a whole number of {unit}",
             "Use an int, if necessary of a smaller unit.",
         )
-    return count * size
+    _register_with_yaml()
+    return Duration(count * size)
+
+
+@cache
+def _register_with_yaml() -> None:
+    """Makes PyYAML write durations as numbers; unlike JSON encoders, it refuses subclasses."""
+    import yaml
+
+    for dumper in (yaml.representer.SafeRepresenter, yaml.SafeDumper, yaml.Dumper):
+        for kind in (Duration, ScaledDuration):
+            dumper.add_representer(kind, lambda to, value: to.represent_data(plain(value)))
 
 
 def duration(us: int) -> str:
     """A length of time in its largest whole unit: ``90min``."""
+    us = plain(us)
     for unit, size in {"d": DAY, "h": HOUR, "min": MINUTE, "s": SECOND, "ms": MILLISECOND}.items():
         if us % size == 0:
             return f"{us // size}{unit}"

@@ -9,13 +9,14 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.checks import check_duration, check_kind, set_fields
+from tondo.features.checks import check_kind, checked_duration, set_fields
 from tondo.features.dtypes import DType
 from tondo.features.errors import DefinitionError
 from tondo.features.frozen import ByValue, FrozenMap
 from tondo.features.language.derivation import located
 from tondo.features.language.expressions import Expr, uses_query_time
 from tondo.features.language.types import infer
+from tondo.features.language.units import Units
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -45,7 +46,7 @@ class Expect(ByValue):
                 raise DefinitionError(
                     f"expect=: {name!r} depends on the time of a request", "Compare with a column."
                 )
-        check_duration("expect=", "fresh", self.fresh, least=1)
+        set_fields(self, fresh=checked_duration("expect=", "fresh", self.fresh, least=1))
         check_kind("expect=", "most", self.most, float | int)
         check_kind("expect=", "daily", self.daily or (0, 0), tuple)
         if not 0 <= self.most < 1:
@@ -62,7 +63,7 @@ class Expect(ByValue):
         """Raises DefinitionError unless the rules are conditions over these columns."""
         for name, condition in self.rows.items():
             with located(f"source {source}: expect[{name!r}]"):
-                dtype = infer(condition, columns)
+                dtype = infer(Units(columns).convert(condition), columns)
             if dtype != "bool":
                 raise DefinitionError(
                     f"source {source!r}: {name!r} is of type {dtype}, not a condition",
@@ -80,7 +81,7 @@ class Expect(ByValue):
             read = {column: columns[column] for column in condition.names()}
             count = len(next(iter(read.values())))
             times = pa.nulls(count, pa.timestamp("us", tz="UTC"))
-            values = compile_columns(condition, types)(read, times).values
+            values = compile_columns(Units(types).convert(condition), types)(read, times).values
             for row in np.flatnonzero(_false(values)).tolist():
                 found.setdefault(row, f"not as expected: {name}")
         return found

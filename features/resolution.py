@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, Any
@@ -25,6 +25,7 @@ from tondo.features.language.derivation import (
     renamed_refs,
 )
 from tondo.features.language.expressions import Expr
+from tondo.features.language.units import Quantity, Units
 from tondo.features.language.values import checked_value
 from tondo.features.naming import did_you_mean, short_name
 from tondo.features.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
@@ -231,14 +232,45 @@ def _features(member: Member) -> Mapping[str, Any]:
     return member.view.features if isinstance(member, ViewRole) else member.features
 
 
-def _request_plans(members: Members, views: Iterable[ViewPlan]) -> tuple[RequestPlan, ...]:
+def _request_plans(members: Members, views: Sequence[ViewPlan]) -> tuple[RequestPlan, ...]:
     schema = {f"@{p.role}:{name}": p.dtypes[name] for p in views for name in p.features}
     plans = []
-    for role, view in members.request_views().items():
-        plan = _request_plan(view, tuple(members.needed[role]), schema)
+    requests = members.request_views()
+    quantities = _quantities(views) if requests else {}
+    for role, view in requests.items():
+        features = tuple(members.needed[role])
+        plan = _request_plan(_with_units(view, features, quantities), features, schema)
         schema |= {f"@{role}:{name}": dtype for name, dtype in plan.dtypes.items()}
         plans.append(plan)
     return tuple(plans)
+
+
+def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
+    """What the features of these views measure, by ``role:feature``."""
+    quantities = {}
+    for plan in views:
+        units = Units(plan.view.source.view_columns)
+        units.convert_all(plan.role, plan.view.features, plan.view.evaluation_order())
+        quantities |= {f"{plan.role}:{name}": units.features[name] for name in plan.features}
+    return quantities
+
+
+def _with_units(
+    view: RequestView, features: tuple[str, ...], quantities: dict[str, Quantity]
+) -> RequestView:
+    """The view with its durations in the units of the other views' features that they meet.
+
+    Adds its own features to ``quantities``.
+    """
+    order = view.evaluation_order()
+    reads = {read for expr in view.features.values() for read in read_features(expr) if ":" in read}
+    names = {read: f"{_role(read)}:{read.rpartition(':')[2]}" for read in reads}
+    units = Units(view.request, {r: quantities[n] for r, n in names.items() if n in quantities})
+    converted = units.convert_all(view.name, view.features, order)
+    quantities |= {f"{view.name}:{name}": units.features[name] for name in features}
+    if all(converted[name] is expr for name, expr in view.features.items()):
+        return view
+    return replace(view, features=converted)
 
 
 def _request_plan(

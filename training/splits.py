@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import dataclass, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import ClassVar
 
+from tondo.features.checks import checked_duration, lacks_unit, set_fields
+from tondo.features.durations import is_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import micros
 from tondo.features.offline.splits import PARTS, EntitySplit, entity_splits
@@ -84,12 +86,15 @@ class RollingSplit:
     until: Moment | None = None
 
     def __post_init__(self) -> None:
-        for length in (self.train, self.validate, self.test):
-            if type(length) is not int or length <= 0:
+        for name in ("train", "validate", "test"):
+            length = getattr(self, name)
+            is_length = is_duration(length) or isinstance(length, timedelta)
+            if not is_length and (type(length) is not int or length <= 0 or lacks_unit(length)):
                 raise DefinitionError(
                     f"{length!r} is not the length of a period",
                     "Write train=days(365), with days from tondo.features.",
                 )
+            set_fields(self, **{name: checked_duration("RollingSplit", name, length, least=1)})
 
     def at(self, until: Moment) -> TimeSplit:
         """The periods of which the last ends at ``until``."""

@@ -4,7 +4,16 @@ from __future__ import annotations
 
 from tondo.features.aggregations import Aggregation
 from tondo.features.durations import duration
-from tondo.features.language.expressions import SYMBOLS, Call, Col, Expr, Lit, QueryTime, Ref
+from tondo.features.language.expressions import (
+    SYMBOLS,
+    Call,
+    Col,
+    DurationLit,
+    Expr,
+    Lit,
+    QueryTime,
+    Ref,
+)
 
 
 def written(feature: Aggregation | Expr) -> str:
@@ -25,6 +34,8 @@ def _expression(expr: Expr) -> str:
         return expr.name
     if isinstance(expr, QueryTime):
         return "query_time()"
+    if isinstance(expr, DurationLit) and isinstance(expr.value, int | float):
+        return duration(round(expr.value * expr.unit))
     if isinstance(expr, Lit):
         return repr(expr.value)
     assert isinstance(expr, Call)

@@ -24,6 +24,7 @@ from tondo.app.control.policies import (
 )
 from tondo.app.control.resources import Resource, Stored
 from tondo.app.control.trials import has_stopped
+from tondo.app.control.unit_warnings import corrected, unit_warnings
 from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.errors import DefinitionError
 from tondo.features.library import Library
@@ -112,10 +113,12 @@ def plan(
     check_limits(former, after)
     check_tiers(former, after)
     consequences = Consequences(after, sizes or {}, library, hidden)
+    with_new_units = corrected(former, after)
     changes, writes = [], list[Put | Delete]()
     for address, resource in new.items():
         stored = before.get(address)
-        change = _change(stored.resource if stored else None, resource, consequences)
+        former_form = stored.resource if stored else None
+        change = _change(former_form, resource, consequences, address in with_new_units)
         changes.append(change)
         if change.action != UNCHANGED:
             writes.append(Put(resource, stored.version if stored else 0))
@@ -128,6 +131,7 @@ def plan(
     warnings = (
         *consequences.warnings(new),
         *unstaged(after, new),
+        *unit_warnings(former, after, hidden),
         *over(visible),
         *_shared_storage(written, [each for each in after if each.address not in hidden]),
     )
@@ -215,14 +219,16 @@ def _refuse_orphans(
             )
 
 
-def _change(before: Resource | None, after: Resource, consequences: Consequences) -> Change:
+def _change(
+    before: Resource | None, after: Resource, consequences: Consequences, has_new_units: bool
+) -> Change:
     if before is None:
         effects = consequences.of_new(after)
         return Change(CREATE, after.kind, after.name, "", after.fingerprint, effects)
     action, effects = UNCHANGED if before.same_text(after) else TEXT, ()
     if before.project != after.project:
         effects = (f"moves from project {before.project!r} to {after.project!r}",)
-    if not before.same_meaning(after):
+    if not before.same_meaning(after) or (has_new_units and action == TEXT):
         action, effects = MEANING, (*effects, *consequences.of_change(before, after))
     return Change(action, after.kind, after.name, before.fingerprint, after.fingerprint, effects)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, NoReturn, overload
 from zoneinfo import ZoneInfo
@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 import numpy as np
 
 from tondo.features.dtypes import DType, dtype_of
+from tondo.features.durations import ScaledDuration, from_timedelta, is_duration, plain
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.zones import check_zone
 
@@ -256,10 +257,21 @@ class Ref(Expr):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Lit(Expr):
-    """A constant. A time is stored as µs, with ``time`` as ``dtype``."""
+    """A constant. A time is stored as µs, with ``time`` as ``dtype``.
+
+    ``is_new`` is false for a constant that was read from storage, which must never be refused.
+    """
 
     value: Scalar
     dtype: DType | None
+    is_new: bool = field(default=False, init=False, compare=False, repr=False)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class DurationLit(Lit):
+    """A number that was written as a duration; ``unit`` is the µs that 1 stands for."""
+
+    unit: int = 1
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -299,8 +311,16 @@ def query_time() -> Expr:
 
 def lit(value: Any) -> Lit:
     """A constant of the feature language. Raises DefinitionError for unsupported values."""
+    if isinstance(value, np.timedelta64):
+        value = value.astype("timedelta64[us]")
     if isinstance(value, np.generic):
         value = value.item()
+    if isinstance(value, timedelta):
+        value = from_timedelta(value)
+    if is_duration(value):
+        number = lit(plain(value))
+        unit = value.unit if isinstance(value, ScaledDuration) else 1
+        return DurationLit(number.value, number.dtype, unit)
     if value is None:
         return Lit(None, None)
     if isinstance(value, datetime) and value.tzinfo is not None:
@@ -308,12 +328,14 @@ def lit(value: Any) -> Lit:
     if isinstance(value, str):
         return Lit(_text(value), "str")
     if isinstance(value, (bool, float)) or (isinstance(value, int) and fits(value)):
-        return Lit(value, dtype_of(type(value)))
+        constant = Lit(value, dtype_of(type(value)))
+        object.__setattr__(constant, "is_new", True)
+        return constant
     if isinstance(value, (When, Then)):
         raise DefinitionError("when() is incomplete", "Write when(…).then(…).otherwise(…).")
     raise DefinitionError(
         f"{value!r} cannot be a constant of the feature language",
-        "Use a bool, int (64 bits), float, str, datetime (with a time zone) or None.",
+        "Use a bool, int (64 bits), float, str, datetime (with a time zone), duration or None.",
     )
 
 

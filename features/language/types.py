@@ -113,7 +113,10 @@ def _how_to_mix(kinds: set[DType]) -> str:
     if any("<" in kind for kind in kinds):
         return "Use lists of one type, or single values."
     if "time" in kinds and kinds & set(NUMBERS):
-        return "Subtract two times: that gives seconds, which can be compared with numbers."
+        return (
+            "Subtract two times: that gives seconds, which can be compared with numbers and with "
+            "days(7). To move a time, add a duration: col('at') + days(7)."
+        )
     return "Cast one side to the type of the other."
 
 

@@ -130,7 +130,7 @@ def test_what_cannot_be_taken_back_is_refused(
 
 def test_a_source_says_which_rows_they_are() -> None:
     """By a bool column, and without a lateness that would drop them."""
-    for wrong in ({"before_image": "x"}, {"before_image": "wa"}, {"lateness": 5}):
+    for wrong in ({"before_image": "x"}, {"before_image": "wa"}, {"lateness": 5_000}):
         with pytest.raises(DefinitionError):
             Source("o", table="lake.o", event_time="at", schema=SCHEMA,
                    **{"before_image": "was", **wrong})  # type: ignore[arg-type]  # fmt: skip

@@ -194,7 +194,7 @@ def test_a_request_feature_is_as_stale_as_what_it_reads(world: World) -> None:
 def test_a_damaged_cell_stops_no_other(world: World) -> None:
     """Only the view whose cell it is has an error, in its row; the next read tries again."""
     world.publish(Version(view_id(OTHER), 1, CUT, 1), [("a", 1.0, CUT - 1), ("b", 1.0, CUT - 1)])
-    reader = world.reader(VIEW.as_("twin", key={"k": "k2"}), OTHER, cache_us=LIFE, max_staleness=9)
+    reader = world.reader(VIEW.as_("twin", key={"k": "k2"}), OTHER, cache_us=LIFE, max_staleness=1)
     world.store.damaged = {key_bytes(["b"]) or b""}
     rows = [{"k": "a", "k2": "b"}, {"k": "a", "k2": "a"}]
     one, two = reader.read(rows, [world.clock.now()] * 2)

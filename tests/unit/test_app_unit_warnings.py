@@ -1,0 +1,57 @@
+"""A plan points out definitions in which units of time are confused."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import tondo.features as f
+from tests.unit.test_features_durations import IDLE, WEEK_US, view
+from tondo.app.control.resources import Resource, of_definition
+from tondo.app.control.unit_warnings import corrected, unit_warnings
+from tondo.features.language.expressions import Lit
+
+OLD_WEEK = Lit(WEEK_US, "int")
+"""``days(7)`` as earlier releases stored it."""
+
+
+def resources(*definitions: Any) -> list[Resource]:
+    """The definitions as the catalog holds them."""
+    return [of_definition(each) for each in definitions]
+
+
+def test_a_stored_definition_with_the_bug_is_reported() -> None:
+    """Whether or not the plan corrects it, unless it is hidden from the caller."""
+    wrong, right = resources(view(x=IDLE < OLD_WEEK)), resources(view(x=f.days(7) > IDLE))
+    (kept,), (changed,) = unit_warnings(wrong, wrong), unit_warnings(wrong, right)
+    assert "FeatureView/v: x" in kept
+    assert "7d in microseconds" in kept
+    assert "This change corrects it" in changed
+    assert not list(unit_warnings(wrong, wrong, {"FeatureView/v"}))
+
+
+def test_a_request_view_is_reported_through_a_reference() -> None:
+    """The seconds are a feature of another view."""
+    applied = resources(view(), f.RequestView("r", {}, {"x": f.ref("v:late") / OLD_WEEK}))
+    (warning,) = unit_warnings(applied, applied)
+    assert warning.startswith("RequestView/r: x")
+    planned = resources(view(), f.RequestView("r", {}, {"x": f.ref("v:late") / f.days(7)}))
+    assert corrected(applied, planned) == {"RequestView/r"}
+    assert not corrected(planned, planned)
+
+
+def test_right_definitions_are_not_reported() -> None:
+    """Durations, plain seconds, a stand-in for "never", and microseconds on both sides."""
+    right = view(
+        a=f.days(7) > IDLE,
+        b=IDLE < 604_800,
+        c=IDLE.fill_null(1e9),
+        d=IDLE * 1e6 < OLD_WEEK,
+        e=IDLE / OLD_WEEK * 1e6,
+    )
+    assert not list(unit_warnings(resources(right), resources(right)))
+
+
+def test_a_length_without_a_unit_is_reported() -> None:
+    """A lag of 150 is accepted, but probably meant seconds."""
+    (warning,) = unit_warnings([], resources(f.FeatureService("s", ["v:*"], lag=150)))
+    assert "lag is only 150µs" in warning

@@ -1,0 +1,257 @@
+"""Durations work as integers do, and give true values in expressions."""
+
+from __future__ import annotations
+
+import copy
+import json
+import operator
+import pickle
+import random
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import numpy as np
+import orjson
+import pyarrow as pa
+import pytest
+import yaml
+
+import tondo.features as f
+from tondo.features import col, days, hours, minutes, ref, seconds
+from tondo.features.language.compile_row import compile_row
+from tondo.features.language.expressions import micros
+from tondo.features.serial import from_data, to_data
+
+NOW = datetime(2026, 6, 1, tzinfo=UTC)
+SCHEMA = {"k": str, "at": datetime, "due": datetime, "n": int, "wait_us": int}
+SOURCE = f.Source("s", table="lake.s", event_time="at", schema=SCHEMA)
+ROW = {"k": "a", "at": NOW - timedelta(100), "due": NOW - timedelta(110), "n": 3, "wait_us": 5}
+LATE = col("at") - col("due")
+IDLE = f.query_time() - ref("last")
+WEEK_US = 604_800_000_000
+
+
+def view(source: f.Source = SOURCE, **features: Any) -> f.FeatureView:
+    """A view with these features and a few to build on."""
+    common = {"last": f.last(col("at")), "late": f.mean(LATE), "count": f.count()}
+    return f.FeatureView("v", entity=f.Entity("k", "k"), source=source, features=common | features)
+
+
+def stored(definition: Any) -> Any:
+    """The definition after a trip through JSON."""
+    return from_data(orjson.loads(orjson.dumps(to_data(definition))))
+
+
+def value(feature: Any) -> Any:
+    """The feature for one payment, 100 days ago and 10 days late; the same once it is stored."""
+    defined = view(x=feature)
+    assert stored(defined) == defined
+    return stored(defined).test([ROW], NOW)["x"]
+
+
+def test_a_duration_works_as_an_int() -> None:
+    """In encoders, arrays, hashes and copies."""
+    week = days(7)
+    assert {json.dumps(week), orjson.dumps(week).decode(), str(week)} == {str(WEEK_US)}
+    assert yaml.safe_load(yaml.safe_dump([week, week / 2])) == [WEEK_US, WEEK_US / 2]
+    assert yaml.safe_load(yaml.dump([week])) == [WEEK_US]
+    assert pa.array([week]).type == pa.int64()
+    assert np.array([week]).dtype == np.int64
+    assert (week + np.arange(2)).tolist() == (np.arange(2) + week).tolist()
+    assert np.datetime64(0, "us") + week == np.datetime64("1970-01-08")
+    assert {WEEK_US: 1}[week] == 1
+    assert week * [] == []
+    for each in (week, week / 2):
+        assert type(pickle.loads(pickle.dumps(each))) is type(copy.deepcopy(each)) is type(each)
+
+
+def test_arithmetic_gives_the_numbers_of_plain_ints() -> None:
+    """Every operator, in both orders."""
+    operations = ("add", "sub", "mul", "truediv", "floordiv", "mod", "lt", "ge", "eq", "ne")
+    for operation in (getattr(operator, name) for name in operations):
+        for other in (3, 1.5, 1000, 1e6, 10**15, np.int64(2), hours(5)):
+            number = int(other) if isinstance(other, f.Duration) else other
+            assert operation(days(7), other) == operation(WEEK_US, number)
+            assert operation(other, days(7)) == operation(number, WEEK_US)
+
+
+TRUE_VALUES = [
+    (days(7) > IDLE, False),
+    (days(101) > IDLE, True),
+    (IDLE / days(1), 100),
+    (days(50) / IDLE, 0.5),
+    (IDLE // days(7), 14),
+    (IDLE % days(7), 2 * 86_400),
+    (days(50) * 2 == IDLE, True),
+    (np.int64(2) * days(50) == IDLE, True),
+    (days(200) / 2 == IDLE, True),
+    (days(40) * 2.5 == IDLE, True),
+    (sum([days(99), hours(23), minutes(60)]) == IDLE, True),
+    (-days(100) == -IDLE, True),
+    (days(50) == IDLE / 2, True),
+    (timedelta(100) == IDLE, True),
+    (np.timedelta64(8_640 * 10**12, "ns") == IDLE, True),
+    (IDLE.is_in([days(1), days(100)]), True),
+    (IDLE.clip(0, days(30)) / days(1), 30),
+    (IDLE.clip(high=days(30)), 30 * 86_400),
+    (IDLE.clip(low=days(200)), 200 * 86_400),
+    (f.when(IDLE < 0, IDLE, None).fill_null(days(2)) / hours(1), 48),
+    (f.when(ref("count") > 0, days(99), days(101)) < IDLE, True),
+    (IDLE / (ref("count") * days(4)), 25),
+    (ref("late") == days(10), True),
+    (ref("last") + days(7), NOW - timedelta(93)),
+    (hours(1) / 2 + ref("last"), NOW - timedelta(100, -1800)),
+    (ref("last") - ref("late"), NOW - timedelta(110)),
+    (ref("last") > f.query_time() - timedelta(101), True),
+    (f.count().where(days(3) < LATE), 1),
+    (f.sum(LATE / days(1)), 10),
+    (f.last(col("due") + col("n") * days(1)), NOW - timedelta(107)),
+]
+
+
+@pytest.mark.parametrize(("feature", "expected"), TRUE_VALUES, ids=range(len(TRUE_VALUES)))
+def test_durations_give_true_values(feature: Any, expected: Any) -> None:
+    """Wherever a duration meets a time or a difference of times."""
+    assert value(feature) == expected
+
+
+def test_generated_expressions_equal_timedelta_arithmetic() -> None:
+    """Nested lengths of time, each compared with the same arithmetic on ``timedelta``."""
+    rng = random.Random(0)
+
+    def length(depth: int) -> tuple[Any, timedelta]:
+        count = rng.randint(1, 50)
+        if depth == 0:
+            return rng.choice(
+                [
+                    (LATE, timedelta(10)),
+                    (days(count), timedelta(count)),
+                    (col("n") * hours(count), timedelta(hours=3 * count)),
+                ]
+            )
+        (a, x), (b, y) = length(depth - 1), length(rng.randrange(depth))
+        expr = a if isinstance(a, f.Expr) else f.lit(a)
+        return rng.choice(
+            [
+                (a + b, x + y),
+                (b - a, y - x),
+                (count * a, count * x),
+                (a / 4, x / 4),
+                (abs(-a), abs(x)),
+                (f.when(expr > b, b, a), min(x, y)),
+                ((col("at") + a) - (col("at") - b), x + y),
+            ]
+        )
+
+    cases = {f"x{n}": length(3) for n in range(300)}
+    features = {name: f.last((LATE + expr) / hours(1)) for name, (expr, _) in cases.items()}
+    values = stored(view(**features)).test([ROW], NOW)
+    for name, (_, expected) in cases.items():
+        assert values[name] == pytest.approx((timedelta(10) + expected) / timedelta(hours=1))
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda week, second: f.count().where(col("wait_us") < week),
+        lambda week, second: week / 1e6 > IDLE,
+        lambda week, second: week // 1_000_000 > IDLE,
+        lambda week, second: week * 1e-6 > IDLE,
+        lambda week, second: week / 1000 / 1000 > IDLE,
+        lambda week, second: week / second > IDLE,
+        lambda week, second: week / 3.6e9 > IDLE / 3600,
+        lambda week, second: week / 2 > IDLE * 1e6,
+        lambda week, second: week / 1000 > IDLE * 1000,
+        lambda week, second: IDLE * second / week,
+        lambda week, second: IDLE / week * 1e6,
+        lambda week, second: (ref("last").cast(int) + week).cast(datetime),
+        lambda week, second: ref("count") * week,
+    ],
+)
+def test_programs_that_were_right_keep_their_fingerprints(write: Any) -> None:
+    """They compute what they did when durations were plain ints."""
+    new, old = view(x=write(days(7), seconds(1))), view(x=write(WEEK_US, 1_000_000))
+    assert new.fingerprint == stored(new).fingerprint == old.fingerprint
+
+
+@pytest.mark.parametrize(
+    "feature",
+    [
+        f.count().where(col("n") < days(7)),
+        f.sum(col("n") / days(1)),
+        f.sum(days(1) / col("n")),
+        ref("count") / days(7),
+        days(7) > IDLE / 86_400,
+        days(7) / 1000 > IDLE,
+        1.5 * days(1) > IDLE,
+        IDLE < WEEK_US,
+        ref("last") + 7,
+        ref("last") > days(7),
+    ],
+    ids=range(10),
+)
+def test_unclear_units_are_refused(feature: Any) -> None:
+    """A number of unknown unit, or a duration that has lost its type."""
+    with pytest.raises(f.DefinitionError, match="v:x"):
+        view(x=feature)
+
+
+def test_units_are_converted_when_the_schema_arrives() -> None:
+    """A view of a source without a schema is stored first."""
+    late = f.count().where(days(3) < LATE)
+    library = f.Library.from_definitions([stored(view(replace(SOURCE, schema=None), x=late))])
+    assert library.with_schemas({"s": SOURCE.columns}).view("v").test([ROW], NOW)["x"] == 1
+
+
+def test_request_views_use_the_units_of_other_views() -> None:
+    """Through a role and another request view, in a stored plan and in ``test``."""
+    first = f.RequestView("a", {}, {"spare": ref("home:grace") - ref("home:late")})
+    features = {"days": ref("a:spare") / days(1), "next": ref("home:last") + days(1)}
+    second = f.RequestView("b", {}, features)
+    home = view(grace=f.last(col("n") * days(5))).as_("home", {})
+    service = stored(f.FeatureService("s", [home, first, second]))
+    plan = stored(f.resolve(f.Library.from_definitions([service]), "s"))
+    row = {"@home:grace": 15 * 86_400_000_000, "@home:late": 864_000.0, "@home:last": micros(NOW)}
+    for request in plan.requests:
+        for name, expr in request.derived:
+            row[f"@{request.view.name}:{name}"] = compile_row(expr, request.schema)(row, 0)
+    assert (row["@b:days"], row["@b:next"]) == (5, micros(NOW + timedelta(1)))
+    tested = second.test({"a:spare": 432_000.0, "home:last": NOW}, NOW)
+    assert tested == {"days": 5, "next": NOW + timedelta(1)}
+
+
+def test_rules_of_a_source_use_true_values() -> None:
+    """A row that is 10 days late violates a limit of 3 days."""
+    source = stored(replace(SOURCE, expect={"on_time": days(3) > LATE}))
+    columns = {name: pa.array([ROW[name]]) for name in ("at", "due")}
+    assert source.unexpected(columns) == {0: "not as expected: on_time"}
+
+
+@pytest.mark.parametrize("number", [7, 300, 3_600, 86_400, 2_592_000, 86_400_000])
+def test_bare_numbers_are_refused_as_lengths(number: int) -> None:
+    """But a definition that an earlier release stored with one still opens."""
+    for define in (
+        lambda: f.count().over(number),
+        lambda: replace(view(), ttl=number),
+        lambda: replace(SOURCE, lateness=number),
+        lambda: f.Expect(fresh=number),
+        lambda: f.FeatureService("s", ["v:*"], lag=number),
+        lambda: f.FeatureService("s", ["v:*"], max_staleness=number),
+    ):
+        with pytest.raises(f.DefinitionError):
+            define()
+    service = from_data(to_data(f.FeatureService("s", ["v:*"])) | {"lag": number})
+    assert replace(service, owner="ann").lag == number
+
+
+def test_lengths_can_be_written_in_any_way() -> None:
+    """All give the same definition."""
+    lengths = (days(7), days(14) / 2, timedelta(7), WEEK_US)
+    assert len({replace(view(x=f.count().over(each)), ttl=each) for each in lengths}) == 1
+
+
+def test_a_duration_as_a_default_is_refused() -> None:
+    """It would be served as microseconds."""
+    with pytest.raises(f.DefinitionError, match="is a duration"):
+        f.FeatureService("s", ["v:*"], defaults={"v:late": days(30)})
