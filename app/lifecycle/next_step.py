@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import orjson
+import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.access.hints import can_follow
@@ -18,6 +19,7 @@ from tondo.app.errors import NotFound
 from tondo.app.platform.compose import Platform
 from tondo.app.store.online import not_online
 from tondo.app.store.retrieval import find_set
+from tondo.features.dtypes import DType, to_arrow
 from tondo.features.library import Library
 from tondo.features.plan import resolve
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
@@ -99,11 +101,24 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> dict[str
         digest = version.package(part)
         plan = load_package(platform.artifacts().path(digest), digest).plan
         parts = {"entities": plan.key_columns, "request": plan.request_columns}
+    types = {**parts["request"], **parts["entities"]}
     try:
         spine = find_set(platform, version.lineage.training_set).spine
-        row = next(pq.ParquetFile(spine).iter_batches(1)).to_pylist()[0]
-    except (NotFound, OSError, StopIteration, IndexError):
+        first = next(pq.ParquetFile(spine).iter_batches(1))
+        row = {name: _value(first.column(name), dtype) for name, dtype in types.items()}
+    except (NotFound, OSError, StopIteration, LookupError):
         row = {}
-    request = {part: {name: row.get(name) for name in names} for part, names in parts.items()}
-    plain: dict[str, Any] = orjson.loads(orjson.dumps(request))
+    request = {
+        "entities": {name: row.get(name) for name in parts["entities"]},
+        "request": {n: row.get(n) for n in parts["request"] if n not in parts["entities"]},
+    }
+    plain: dict[str, Any] = orjson.loads(orjson.dumps(request, option=orjson.OPT_NON_STR_KEYS))
     return plain
+
+
+def _value(column: pa.Array, dtype: DType) -> Any:
+    """The first value in the type that requests need, which a table may store as another."""
+    try:
+        return column.cast(to_arrow(dtype))[0].as_py(maps_as_pydicts="lossy")
+    except pa.ArrowException:
+        return None

@@ -20,7 +20,10 @@ _MANY = 32
 
 @dataclass(frozen=True, slots=True)
 class RequestShape:
-    """The keys and fields that a request must have, with their types, and the outputs."""
+    """The keys and fields that a request must have, with their types, and the outputs.
+
+    ``shared`` are the keys that are request fields too. A request may repeat them among its fields.
+    """
 
     service: str
     keys: tuple[Field, ...]
@@ -30,6 +33,7 @@ class RequestShape:
     roles: tuple[str, ...]
     times: frozenset[int]
     replay: bool
+    shared: tuple[Field, ...] = ()
 
     def rows(self, request: Request) -> list[dict[str, object]]:
         """Checks the keys and request fields of every row, and merges them."""
@@ -59,8 +63,23 @@ class RequestShape:
 
     def _row(self, row: Row) -> dict[str, object]:
         merged = read_fields(self.keys, row.entities, "entity key")
-        merged.update(read_fields(self.fields, row.request, "request field"))
+        request = self._without_shared(row.request, merged) if self.shared else row.request
+        merged.update(read_fields(self.fields, request, "request field"))
         return merged
+
+    def _without_shared(
+        self, request: Mapping[str, object], keys: Mapping[str, object]
+    ) -> Mapping[str, object]:
+        """The fields without repeated keys. Raises BadInput if one has another value."""
+        repeated = [key for key in self.shared if key.name in request]
+        values = {key.name: request[key.name] for key in repeated}
+        for name, value in read_fields(repeated, values, "request field").items():
+            if value != keys[name]:
+                raise BadInput(
+                    f"{name!r} has one value as an entity key and another as a request field",
+                    'Send it only once, in "entities".',
+                )
+        return {name: value for name, value in request.items() if name not in values}
 
 
 def request_shape(plan: ServicePlan) -> RequestShape:
@@ -76,6 +95,7 @@ def request_shape(plan: ServicePlan) -> RequestShape:
         roles=tuple(output.view for output in plan.outputs),
         times=frozenset(i for i, output in enumerate(plan.outputs) if output.dtype == "time"),
         replay=plan.clock == "replay",
+        shared=_compiled({name: t for name, t in keys.items() if name in plan.request_columns}),
     )
 
 
