@@ -25,8 +25,8 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
     """Applies a project, ingests its ``data`` folder, trains its models and serves them.
 
     Starts the platform if it is down on this machine. ``say`` gets the equivalent command of each
-    step. Raises Unavailable if a platform elsewhere is down, Conflict if a model does not pass its
-    gates.
+    step, and the score of each model. Raises Unavailable if a platform elsewhere is down, Conflict
+    if a model does not pass its gates.
     """
     if isinstance(installation, Store):
         if all(row["running"] == "down" for row in installation.status()):
@@ -42,8 +42,7 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
         say(f"tondo apply {project} --yes")
     names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _KINDS}
     stale = [*_ingested(installation, project, names["Source"], say)]
-    for family in names["ModelFamily"]:
-        _train(installation, project, family, say)
+    models = [_champion(installation, project, family, say) for family in names["ModelFamily"]]
     served = [
         DeploymentSpec.model_validate(installation.resource("Deployment", name)["spec"])
         for name in names["Deployment"]
@@ -59,7 +58,7 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
         look = partial(installation.resource, "Deployment", name)
         wait_for(look, STEADY, _STEADY_SECONDS, *_IN_STAGES)
     answers = [installation.example(spec.served_as) for spec in served]
-    return {"project": str(project), "deployments": answers}
+    return {"project": str(project), "models": models, "deployments": answers}
 
 
 _KINDS = ("Source", "ModelFamily", "Deployment")
@@ -80,17 +79,29 @@ def _ingested(
         yield from done.get("toMaterialize", ())
 
 
+def _champion(
+    installation: Store | Remote, project: Path, family: str, say: Callable[[str], None]
+) -> Data:
+    """The champion of a family with its score. Trains one if there is none."""
+    if not any(CHAMPION in version["aliases"] for version in installation.models(family)):
+        _train(installation, project, family, say)
+    champion = installation.model(f"{family}@{CHAMPION}")
+    name, metric = f"{family}:{champion['version']}", champion["primaryMetric"]
+    if (value := champion["primary"]) is not None:
+        say(f"# {name}: {metric} {value:.4f} on the test rows")
+    return {"model": name, "metric": metric, "value": value}
+
+
 def _train(
     installation: Store | Remote, project: Path, family: str, say: Callable[[str], None]
 ) -> None:
-    """Trains a family that has no champion yet."""
-    if any(CHAMPION in version["aliases"] for version in installation.models(family)):
-        return
     say(f"tondo train {family} --promote")
     done = installation.train(family, project=project.resolve(), promote=True)
+    for remark in done["remarks"]:  # such as a leak, without which the score would mislead
+        say(f"# {remark}")
     if not done["promoted"]:
         raise Conflict(
             f"{family}:{done['version']} was not promoted: {done['why']}",
             f"Read {done['report']}, or promote it anyway: "
-            f"tondo models promote {family}:{done['version']}",
+            f"tondo models promote {family}:{done['version']} --force --reason 'accepted as it is'",
         )
