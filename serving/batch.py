@@ -14,14 +14,13 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.features.errors import BadInput
+from tondo.features.errors import BadInput, DamagedData
 from tondo.features.offline.exchange import Place, read_place, write_parts
 from tondo.features.offline.lake_files import file_system
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.staged_join import Runner
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
-from tondo.training.package.own_code.process import CodeFailed
 
 ADDED = (PREDICTION, "model_family", "model_version", "model_digest", "run")
 """The columns that are added to the rows. Models of classes also add the most probable one."""
@@ -73,8 +72,11 @@ def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     """Returns the rows with their predictions instead of their features."""
     package, runtime = _opened(model.find(model.digest), model.digest)
     scores = runtime.predict(package.prepare_table(table))
-    if package.has_own_code and (why := package.manifest.answer.why_invalid(scores)):
-        raise CodeFailed(why)
+    if why := package.manifest.answer.why_invalid(scores):
+        raise DamagedData(
+            f"{model.family}:{model.version} failed: {why}",
+            "Look for rows with missing or extreme values, or train a version that handles them.",
+        )
     answers = package.manifest.answer.columns(scores)
     rows = table.drop_columns([output.column for output in package.plan.outputs])
     origin = (model.family, model.version, model.digest, model.run)

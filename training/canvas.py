@@ -111,12 +111,24 @@ class Gates:
     worse than the champion it may be on the same rows. ``max_calibration_error`` limits the
     difference between predicted and observed rates. ``max_logloss_rise`` is the share by which the
     log loss of probabilities may exceed the champion's; None allows any.
+
+    With ``significance``, such as 0.01, chance does not decide: a candidate only counts as worse
+    than the champion if a paired test shows it at this level, and it must beat a constant
+    prediction by more than chance.
     """
 
     min_primary: float | None = None
     max_loss: float = 0.0
     max_calibration_error: float | None = None
     max_logloss_rise: float | None = 0.2
+    significance: float | None = None
+
+    def __post_init__(self) -> None:
+        if self.significance is not None and not 0 < self.significance <= 0.5:
+            raise DefinitionError(
+                f"significance={self.significance} is not a level between 0 and 0.5",
+                "Write significance=0.01 to hold one in a hundred equally good versions.",
+            )
 
 
 @dataclass(frozen=True, slots=True)

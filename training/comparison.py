@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 
+import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import BadInput, TondoError, Unavailable
@@ -12,18 +13,26 @@ from tondo.features.fingerprint import covers
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ServicePlan
 from tondo.training import steps
-from tondo.training.dataset import Dataset, TrainingFrame, label_values
+from tondo.training.canvas import CanvasModel
+from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
 from tondo.training.evaluation import Evaluation, outcomes
-from tondo.training.metrics import measure
+from tondo.training.learned_rows import LearnedRows
+from tondo.training.metrics import Outcomes, measure
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats, Ints
+from tondo.training.package.own_code.process import CodeFailed
+from tondo.training.paired import Predictions, chance_margin, groups_of
 from tondo.training.progress import Progress
+from tondo.training.promotion import Margin, Numbers, no_margin
 from tondo.training.retrieval import items_of, judged
 from tondo.training.spine import LABEL
 from tondo.training.steps import RunContext
 
 Join = Callable[[ServicePlan, pa.Table], pa.Table]
 """Adds a plan's features to rows with their time, keys and request fields; keeps their order."""
+_FEWEST_ROWS = 30
+"""If fewer test rows are new to the champion, they cannot tell which version is better."""
 
 
 def frame_of(
@@ -62,47 +71,107 @@ def evaluate_baseline(context: RunContext, service: str, frame: TrainingFrame) -
     return steps.evaluate(baseline, dataset, package)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class Comparison:
-    """The champion's metrics on the candidate's test rows; ``problem`` says why it has none.
+    """The metrics of the champion on the test rows that it has not learned from.
 
-    Without a champion, both are empty.
+    ``problem`` says why it has none. If it has learned from some test rows, ``candidate`` has the
+    candidate's metrics on the others, and ``note`` says which these are. If it may have learned
+    from all, ``flattered`` has its metrics nevertheless: they cannot show that it is better, but a
+    candidate that reaches them is good enough. ``margin`` is the difference in a metric that may be
+    chance. Without a champion, all are empty.
     """
 
-    champion: Mapping[str, float | None] | None = None
+    champion: Numbers | None = None
     problem: str = ""
+    candidate: Numbers | None = None
+    note: str = ""
+    flattered: Numbers | None = None
+    margin: Margin = no_margin
 
 
-def measure_champion(
-    candidate: Package, dataset: Dataset, champion: Package | None, join: Join | None
+@dataclass(frozen=True, slots=True, eq=False)
+class Champion:
+    """The version to beat. Without ``learned``, the caller vouches that the test rows are new."""
+
+    package: Package
+    learned: LearnedRows | None = None
+    join: Join | None = None
+
+
+def compare_with_champion(
+    model: CanvasModel, dataset: Dataset, scores: Floats, champion: Champion
 ) -> Comparison:
     """Measures the champion on the candidate's test rows, with the features that it learned.
 
-    ``join`` is needed if the candidate's features have another meaning. Raises Unavailable
-    after a timeout or an outage, which must not become the gates' decision.
+    ``scores`` are the candidate's. Raises Unavailable after a timeout or an outage, which must not
+    become the gates' decision.
     """
-    if champion is None:
-        return Comparison()
-    ours, theirs = candidate.manifest.answer, champion.manifest.answer
+    ours, theirs = dataset.answer, champion.package.manifest.answer
     # Classes may differ, other parts may not.
     if ours != theirs and not ours.kind == theirs.kind == "classes":
         return Comparison(problem=f"it answers {_described(theirs)}, not {_described(ours)}")
-    test = dataset.test
+    test, total = dataset.test, len(dataset.test.label)
+    unseen, is_certain = _unseen(model, test, champion.learned)
+    candidate = Predictions(outcomes(test, scores).take(unseen), ours)
+    problem = ""
+    if len(unseen) < total and (
+        len(unseen) < _FEWEST_ROWS or candidate.metric(model.metric) is None
+    ):
+        share = f"{total - len(unseen):,} of the" if len(unseen) else "all"
+        verb = "has learned" if is_certain else "may have learned"
+        problem = f"it {verb} from {share} {total:,} test rows, or from later ones"
+        if is_certain:
+            return Comparison(problem=f"{problem}; test on newer rows, or with its split")
     try:
-        rows = _their_features(test.table, dataset.plan, champion.plan, join)
-        items = items_of(dataset)
-        if items is not None:
-            items = _their_features(items, dataset.plan, champion.plan, join)
-        score = judged(champion, items).predict(champion.prepare_table(rows))
+        measured = _champion_outcomes(dataset, champion)
     except Unavailable as error:
         raise type(error)(
             f"the champion could not be measured: {error.what}", error.hint
         ) from error
     except TondoError as error:
         return Comparison(problem=error.what)
-    if theirs != ours:  # the classes of other training rows
-        test = replace(test, label=label_values(theirs, test.table.column(LABEL)))
-    return Comparison(measure(outcomes(test, score), theirs))
+    except CodeFailed as error:
+        return Comparison(problem=str(error).partition("\n")[0])
+    if problem:
+        return Comparison(problem=problem, flattered=measure(measured, theirs))
+    rival = Predictions(measured.take(unseen), theirs)
+
+    def margin(metric: str) -> float:
+        if (level := model.gates.significance) is None:
+            return 0.0
+        groups = groups_of(model, test.table)[unseen]
+        return chance_margin(metric, candidate, rival, groups, level)
+
+    comparison = Comparison(measure(rival.outcomes, theirs), margin=margin)
+    if len(unseen) == total:
+        return comparison
+    note = f"the {len(unseen):,} of {total:,} test rows that the champion has not learned from"
+    return replace(comparison, candidate=measure(candidate.outcomes, ours), note=note)
+
+
+def _unseen(model: CanvasModel, test: Split, learned: LearnedRows | None) -> tuple[Ints, bool]:
+    """The indexes of the rows that are new to the champion, and whether it knows the others."""
+    if learned is None:
+        return np.arange(len(test.label)), True
+    is_learned, is_certain = learned.among(model, test.table)
+    if test.group is not None:  # a query is ranked as a whole
+        is_learned = np.isin(test.group, test.group[is_learned])
+    return np.flatnonzero(~is_learned), is_certain
+
+
+def _champion_outcomes(dataset: Dataset, champion: Champion) -> Outcomes:
+    """The champion's predictions of all test rows. Raises what keeps it from predicting."""
+    package, test, answer = champion.package, dataset.test, champion.package.manifest.answer
+    rows = _their_features(test.table, dataset.plan, package.plan, champion.join)
+    items = items_of(dataset)
+    if items is not None:
+        items = _their_features(items, dataset.plan, package.plan, champion.join)
+    scores = judged(package, items).predict(package.prepare_table(rows))
+    answer.check(scores)
+    if answer != dataset.answer:  # the classes of other training rows
+        test = replace(test, label=label_values(answer, test.table.column(LABEL)))
+    return outcomes(test, scores)
 
 
 def _described(answer: Answer) -> str:

@@ -63,10 +63,13 @@ def evaluate(
     """Scores every split with the runtime that will serve the model, and computes the metrics.
 
     The test split is also evaluated for each class, target or quantile of the answer, and for each
-    value of the ``segments`` columns that has at least 50 rows.
+    value of the ``segments`` columns that has at least 50 rows. Raises DamagedData if a score
+    should be a probability but is not.
     """
     answer, splits = dataset.answer, dataset.splits()
     scored = {k: outcomes(split, runtime.predict(split.matrix)) for k, split in splits.items()}
+    for part in scored.values():
+        answer.check(part.score)
     test = scored["test"]
     metrics = [
         *(metric for k, rows in scored.items() for metric in _metrics(rows, answer, k)),

@@ -89,7 +89,12 @@ MEASURES: Mapping[str, Mapping[str, Measure]] = {
 
 
 def measure(rows: Outcomes, answer: Answer) -> dict[str, float | None]:
-    """Every metric of these rows, by name. None is one that they do not determine."""
+    """Every metric of these rows, by name. None is one that they do not determine.
+
+    All are NaN if a prediction is not a finite number, also those that only look at ranks.
+    """
+    if answer.kind != "retrieval" and not np.isfinite(rows.score).all():
+        return dict.fromkeys(MEASURES[answer.kind], float("nan"))
     return {name: formula(rows, answer) for name, formula in MEASURES[answer.kind].items()}
 
 

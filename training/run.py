@@ -19,25 +19,29 @@ from tondo.training.artifacts import ArtifactStore
 from tondo.training.caching.keys import digest_of, frame_digest
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.comparison import (
+    Champion,
     Comparison,
     Join,
+    compare_with_champion,
     evaluate_baseline,
     frame_of,
-    measure_champion,
 )
+from tondo.training.constant import check_against_constant
 from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.elsewhere import IMPORTED, latest_row, may_know
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation_page import measured, page_numbers, write_numbers, write_page
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap
+from tondo.training.learned_rows import LearnedRows, moved_end
 from tondo.training.package import Package, validate_in_child
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_of
 from tondo.training.plots import plot_evaluation
 from tondo.training.progress import Progress, Report, silent
-from tondo.training.promotion import Decision, Hold, decide
+from tondo.training.promotion import Decision, Hold, Promote, decide
 from tondo.training.provenance import CodeState, environment
+from tondo.training.retrieval import items_of, judged
 from tondo.training.stepping import Caching, Elsewhere, StepDone, Stepper
 from tondo.training.steps import RunContext
 from tondo.training.trainers.port import FittedModel, Trainer
@@ -82,8 +86,8 @@ class RunInputs:
     parents: tuple[int, ...] = ()
     caching: Caching | None = None
     join: Join | None = None
-    champion_learned: datetime | None = None
-    """Until when the champion may have learned from test rows, because it comes from elsewhere."""
+    champion_learned: LearnedRows | None = None
+    """The rows that the champion has learned from, on which it is not compared."""
     most_lost: float = math.inf
     """How much worse than the champion, as a share, a version may be whatever its gates allow."""
 
@@ -92,9 +96,10 @@ class RunInputs:
 class RunResult:
     """A registered version with its evaluation, the decision on its promotion, and the reports.
 
-    ``champion`` has the champion's metrics on the same test rows. It is None without a champion, or
-    if it could not be compared; ``not_compared`` then says why. ``steps`` are those that were
-    taken. ``remarks`` say what deserves a second look, and what could not be cached.
+    ``champion`` has the champion's metrics on the test rows that it has not learned from. It is
+    None without a champion, or if it could not be compared; ``not_compared`` then says why.
+    ``steps`` are those that were taken.
+    ``remarks`` say what deserves a second look, and what could not be cached.
     """
 
     version: ModelVersion
@@ -140,24 +145,8 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
         )
         for name, frame in frames.items()
     }
-    if inputs.champion and foreign:
-        comparison = Comparison(problem=foreign)
-    else:
-        comparison = with_retries(
-            lambda: measure_champion(package, dataset, inputs.champion, inputs.join)
-        )
-    decision = decide(
-        evaluation.numbers(),
-        comparison.champion,
-        model.gates,
-        model.metric,
-        not_compared=comparison.problem,
-        unfit=_blind(dataset),
-        most_lost=inputs.most_lost,
-    )
-    knows = comparison.champion and may_know(inputs.champion_learned, dataset, model.spine.time)
-    if isinstance(decision, Hold) and knows:
-        decision = Hold(f"{decision.why}. The champion may have learned from these rows")
+    comparison, decision, remarks = _gated(model, inputs, dataset, package, evaluation)
+    stepper.remarks.extend(remarks)
     measurements = stepper.once(
         "page",
         [stepper.outputs[name].digest for name in ("prepare", "assemble")],
@@ -171,7 +160,7 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
             measurements,
             evaluation,
             baselines,
-            comparison.champion,
+            None if comparison.note else comparison.champion,  # the page is about all test rows
             fitted,
             decision,
         ),
@@ -211,6 +200,59 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     )
     _write_report(result)
     return result
+
+
+def _gated(
+    model: CanvasModel,
+    inputs: RunInputs,
+    dataset: Dataset,
+    package: Package,
+    evaluation: Evaluation,
+) -> tuple[Comparison, Decision, list[str]]:
+    """The comparison with the champion, the decision of the gates, and remarks on them."""
+    read = dataset.read_by(package)
+    runtime = with_retries(lambda: judged(package, items_of(dataset)))
+    scores = runtime.predict(read.test.matrix)
+    dataset.answer.check(scores)  # a model's own evaluate step may not have
+    constant = check_against_constant(
+        model, dataset, scores, lambda: runtime.predict(read.validate.matrix)
+    )
+    comparison = Comparison()
+    if inputs.champion and (foreign := _foreign(model, dataset)):
+        comparison = Comparison(problem=foreign)
+    elif inputs.champion:
+        champion = Champion(inputs.champion, inputs.champion_learned, inputs.join)
+        comparison = with_retries(lambda: compare_with_champion(model, dataset, scores, champion))
+    gate = partial(
+        decide,
+        evaluation.numbers(),
+        gates=model.gates,
+        primary=model.metric,
+        unfit=_blind(dataset),
+        most_lost=inputs.most_lost,
+    )
+    decision = gate(
+        comparison.champion,
+        not_compared=comparison.problem,
+        compared=comparison.candidate,
+        rows=comparison.note or "the same rows",
+        margin=comparison.margin,
+    )
+    if comparison.flattered is not None:
+        despite = gate(comparison.flattered, rows="rows that the champion may have learned from")
+        decision = despite if isinstance(despite, Promote) else decision
+    useless = constant.why_held(model.gates)
+    remarks = [f"The champion was compared on {comparison.note}."] if comparison.note else []
+    if useless and isinstance(decision, Promote):
+        decision = Hold(useless)
+    elif constant.problem or constant.doubt:
+        remarks.append(constant.problem or constant.doubt)
+    if dataset.answer.kind in ("probability", "classes") and np.isin(scores, (0, 1)).all():
+        remarks.append(
+            "Its probabilities are all 0 or 1, as if they were classes. If it has predict_proba, "
+            "return that instead of predict."
+        )
+    return comparison, decision, remarks
 
 
 def _foreign(model: CanvasModel, dataset: Dataset) -> str:
@@ -258,6 +300,7 @@ def _draft(
             "request": dict(plan.request_columns),
             "features": [column.name for column in dataset.columns],
             **_left_out(model, dataset),
+            **moved_end(model, dataset),
         },
         profile={**profile_of(package), "resident_bytes": float(resident_bytes)},
         owner=model.owner,

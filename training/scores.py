@@ -33,6 +33,8 @@ def auc(label: Floats, score: Floats) -> float | None:
     negative = len(label) - positive
     if not positive or not negative:
         return None
+    if np.isnan(score).any():  # which would otherwise rank above every number
+        return float("nan")
     _, place, count = np.unique(score, return_inverse=True, return_counts=True)
     rank = (np.cumsum(count) - (count - 1) / 2)[place]
     rank_sum = float(rank[label == 1].sum())
@@ -140,7 +142,7 @@ def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
     """The mean normalized discounted cumulative gain, with gains of 2^label - 1.
 
     Groups without a relevant row are left out, because every order of them is equally good. None if
-    no group remains.
+    no group remains. Rows with the same score share their gains, so their order does not matter.
     """
     groups = np.zeros(len(label), dtype=np.int64) if group is None else group
     gain = 2.0**label - 1
@@ -151,13 +153,21 @@ def ndcg(label: Floats, score: Floats, group: Ints | None) -> float | None:
 
 
 def places(query: Floats, item: Floats, items: Floats) -> Floats:
-    """How many of all ``items`` fit each query better than its own ``item``; all are vectors."""
-    fit = (query * item).sum(axis=1) + _TIE
+    """How many of all ``items`` fit each query better than its own ``item``; all are vectors.
+
+    Other items that fit equally well count half, so that a model gains nothing from ties. If the
+    fit is not a number, the item is last.
+    """
+    query, items = query.astype(np.float64), items.astype(np.float64)
+    fit = (query * item).sum(axis=1)
     counts = np.empty(len(query))
     for start in range(0, len(query), _ROWS_AT_ONCE):
         some = slice(start, start + _ROWS_AT_ONCE)
-        counts[some] = (query[some] @ items.T > fit[some, None]).sum(axis=1)
-    return counts
+        fits = query[some] @ items.T
+        better = (fits > fit[some, None] + _TIE).sum(axis=1)
+        tied = (fits >= fit[some, None] - _TIE).sum(axis=1) - better
+        counts[some] = better + np.maximum(tied - 1, 0) / 2
+    return np.where(np.isfinite(fit), counts, len(items))
 
 
 def places_among(query: Floats, item: Floats, name: Floats) -> Floats:
@@ -220,4 +230,7 @@ def _discounted(group: Ints, key: Floats, gain: Floats) -> Floats:
     order = np.lexsort((key, group))
     _, first, place = np.unique(group[order], return_index=True, return_inverse=True)
     rank = np.arange(len(order)) - first[place]
-    return np.asarray(np.bincount(place, gain[order] / np.log2(rank + 2.0)), dtype=np.float64)
+    is_new = (rank == 0) | (key[order] != np.roll(key[order], 1))
+    tie = np.cumsum(is_new) - 1
+    shared = (np.bincount(tie, gain[order]) / np.bincount(tie))[tie]
+    return np.asarray(np.bincount(place, shared / np.log2(rank + 2.0)), dtype=np.float64)

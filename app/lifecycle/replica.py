@@ -116,6 +116,7 @@ class Loader:
             kinds=kinds_of(package.plan, manifest.columns) if package.has_own_code else {},
             trouble=runtime.trouble,
             check=partial(runtime.check, sample),
+            checks_scores=True,
         )
         if self.inputs is None:
             return loaded

@@ -44,9 +44,9 @@ from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.dataset import Dataset
-from tondo.training.elsewhere import latest_row_of
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.learnable_rows import check_left_out, with_fixed_split
+from tondo.training.learned_rows import learned_rows
 from tondo.training.package import load_package
 from tondo.training.parameters import check_parameters
 from tondo.training.progress import Progress
@@ -217,7 +217,7 @@ class Run:
             version = in_production(catalog, gallery, self.model.family)
         if version is not None:
             champion = load_package(self.platform.artifacts().path(version.digest), version.digest)
-            learned = latest_row_of(version)
+            learned = learned_rows(version, self.platform.home.training_sets)
         if self.recorded_inputs is not None:
             inputs = self.recorded_inputs
             join = rows.champion_join(inputs.frames.values())

@@ -116,11 +116,13 @@ class LoadedModel:
     kinds: Mapping[str, str] = field(default_factory=dict)
     trouble: Callable[[], str] = str
     check: Check | None = None
+    checks_scores: bool = False
+    """Whether a request fails if a probability is NaN or not between 0 and 1."""
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
-        """The runtime's scores of a matrix. Raises CodeFailed if own code gives invalid ones."""
+        """The runtime's scores of a matrix. Raises CodeFailed for an invalid probability."""
         scores = self.runtime.predict(matrix)
-        if self.kinds and (why := self.answer.why_invalid(scores)):
+        if self.checks_scores and (why := self.answer.why_invalid(scores)):
             raise CodeFailed(why)
         self.watch(matrix, scores)
         return scores

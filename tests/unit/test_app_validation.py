@@ -22,6 +22,7 @@ from tondo.app.models.validation import PackageValidator
 from tondo.features import FeatureService, FeatureView, Library, col, hours, mean
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.canvas import Gates
+from tondo.training.constant import ConstantCheck
 from tondo.training.package.answer import Answer
 from tondo.training.promotion import Hold, decide
 
@@ -138,6 +139,10 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
         found = decide({"auc": auc}, {"auc": 0.9}, gates, "auc", most_lost=0.2)
         return "is held" if isinstance(found, Hold) else "passes"
 
+    def useless(check: ConstantCheck, gates: Gates) -> str:
+        return "is held" if check.why_held(gates) else "passes"
+
+    assert useless(ConstantCheck(doubt="chance"), Gates()) == "passes"
     assert lost(0.73, Gates(max_loss=1.0)) == "passes"
 
     def judged(library: Library, root: Path = with_view[0], **seen: Any) -> str:
@@ -151,6 +156,8 @@ def test_the_documented_checks_are_made(with_view: Stored, tmp_path: Path) -> No
     assert judged(flights_library()) == ""
     assert documented == {
         "answers": "is not registered",
+        "constant": useless(ConstantCheck(problem="no better"), Gates()),
+        "significance": useless(ConstantCheck(doubt="chance"), Gates(significance=0.01)),
         "min_primary": held({"auc": 0.6}, None),
         "max_loss": held(good, {"auc": 0.81}),
         "training.max_loss": lost(0.7, Gates(max_loss=1.0)),

@@ -192,11 +192,11 @@ def test_a_flush_ends_while_records_keep_coming(replica: Any) -> None:
 
 
 @pytest.mark.parametrize("score", [float("nan"), float("inf"), 7.0, -0.1])
-def test_own_code_must_return_probabilities(replica: Any, score: float) -> None:
+def test_a_model_must_return_probabilities(replica: Any, score: float) -> None:
     """Its request fails, and so counts against the availability."""
     scores = np.array([0.0, 1.0])
     runtime = SimpleNamespace(predict=lambda matrix: scores)
-    model = replace(replica.cache.peek("d1:1"), runtime=runtime, kinds={"x": "number"})
+    model = replace(replica.cache.peek("d1:1"), runtime=runtime, checks_scores=True)
     assert model.predict(np.zeros((2, 1))).tolist() == [0.0, 1.0]
     scores[1] = score
     with pytest.raises(CodeFailed, match="not a probability"):

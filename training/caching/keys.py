@@ -74,6 +74,8 @@ def definition_data(model: CanvasModel) -> dict[str, Any]:
     """The model without its own steps, as data. Raises BadInput if a value cannot be data."""
     writer, names = ValueWriter(None), [f.name for f in fields(model) if f.name not in STEPS]
     data = {name: writer.data(getattr(model, name)) for name in names}
+    if model.gates.significance is None:  # keeps the digests that earlier releases recorded
+        del data["gates"]["fields"]["significance"]
     pretrained = str(model.parameters.get("pretrained", ""))
     if pretrained and (folder := Path(pretrained).expanduser()).is_dir():
         data["pretrained"] = tree_digest(folder)

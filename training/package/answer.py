@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -20,7 +21,9 @@ NAMED = ("classes", "values", "quantiles")
 """The kinds of answers with a name for each number."""
 EMBEDDING = "embedding"
 KINDS = (*SINGLE, *NAMED, EMBEDDING)
-_ROUNDING = 1e-6
+_LOWEST, _HIGHEST = -1e-6, 1 + 1e-6
+"""The range of a probability, with room for rounding."""
+_FEW = 64
 PREDICTION = "prediction"
 """The name of the answers in tables and tensors."""
 PREDICTED_CLASS = "predicted_class"
@@ -56,22 +59,32 @@ class Answer:
 
     def check(self, scores: Floats) -> None:
         """Raises DamagedData for scores that are not what the answer promises: probabilities."""
-        if self.kind not in ("probability", "classes"):
+        wrong = self._first_invalid(scores)
+        if wrong is None:
             return
-        wrong = scores[(scores < -_ROUNDING) | (scores > 1 + _ROUNDING)]
-        if wrong.size:
-            raise DamagedData(
-                f"the model answers {wrong[0]:.4g}, which is not a probability",
-                "If these are log-odds, let the model return probabilities: in XGBoost, with the "
-                "objective binary:logistic. Or declare what it returns: answer='value'.",
-            )
+        hint = (
+            "If these are log-odds, let the model return probabilities: in XGBoost, with the "
+            "objective binary:logistic. Or declare what it returns: answer='value'."
+        )
+        if math.isnan(wrong):
+            hint = "Let the model handle missing and extreme values, e.g. by filling them in."
+        raise DamagedData(f"the model answers {wrong:.4g}, which is not a probability", hint)
 
     def why_invalid(self, scores: Floats) -> str:
         """Names a score that should be a probability but is not, such as NaN; "" if none is."""
+        wrong = self._first_invalid(scores)
+        return "" if wrong is None else f"predict returned {wrong:.4g}, not a probability"
+
+    def _first_invalid(self, scores: Floats) -> float | None:
         if self.kind not in ("probability", "classes"):
-            return ""
-        invalid = scores[~((scores >= -_ROUNDING) & (scores <= 1 + _ROUNDING))]
-        return f"predict returned {invalid[0]:.4g}, not a probability" if invalid.size else ""
+            return None
+        if scores.size > _FEW:
+            scores = scores[~((scores >= _LOWEST) & (scores <= _HIGHEST))][:1]
+        # Most requests have one row, for which a loop is ten times as fast as NumPy.
+        for score in scores.ravel().tolist():
+            if not _LOWEST <= score <= _HIGHEST:
+                return float(score)
+        return None
 
     def in_order(self, scores: Floats) -> Floats:
         """The scores, without quantiles that cross: a higher level has no lower number.

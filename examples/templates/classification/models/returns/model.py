@@ -17,6 +17,6 @@ MODEL = CanvasModel(
     framework="$framework",
     rounds=60,
     metric="auc",
-    gates=Gates(min_primary=0.6),
+    gates=Gates(min_primary=0.6, significance=0.01),
     description="The probability that an order is returned.",
 )

@@ -1,0 +1,83 @@
+"""Tells whether two predictions of the same rows differ by more than chance.
+
+The standard error of the difference comes from a delete-a-group jackknife (Kott, 2001), which works
+for any metric. Rows that depend on each other stay in one group.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from statistics import NormalDist
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.offline.buckets import bucket_of
+from tondo.training.canvas import CanvasModel
+from tondo.training.metrics import MEASURES, RISING, Outcomes
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Ints
+
+_GROUPS = 40
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Predictions:
+    """Outcomes with the kind of answer that their scores are."""
+
+    outcomes: Outcomes
+    answer: Answer
+
+    def metric(self, name: str, rows: Ints | None = None) -> float | None:
+        """One metric of all rows, or of those at some indexes."""
+        outcomes = self.outcomes if rows is None else self.outcomes.take(rows)
+        return MEASURES[self.answer.kind][name](outcomes, self.answer)
+
+
+def groups_of(model: CanvasModel, rows: pa.Table) -> Ints:
+    """A group number for each row. A group has whole queries, whole entities, or a span of time."""
+    columns = (model.spine.group,) if model.spine.group else model.split.columns
+    if columns and set(columns) <= set(rows.column_names):
+        return np.asarray(bucket_of(rows.select(columns), 2**31 - 1) % _GROUPS, np.int64)
+    ranks = np.arange(rows.num_rows)
+    if model.spine.time in rows.column_names:
+        order = np.argsort(rows.column(model.spine.time).to_numpy(), kind="stable")
+        ranks = np.argsort(order)
+    return ranks * _GROUPS // rows.num_rows
+
+
+def advantage(metric: str, ours: float, theirs: float) -> float:
+    """By how much our value of a metric is better than theirs; negative if it is worse."""
+    return ours - theirs if metric in RISING else theirs - ours
+
+
+def chance_margin(
+    metric: str, ours: Predictions, theirs: Predictions, groups: Ints, level: float
+) -> float:
+    """The difference in a metric that chance exceeds, in one direction, with probability ``level``.
+
+    It is 0 if there are too few groups to estimate it.
+    """
+    differences = []
+    for group in np.unique(groups):
+        others = np.flatnonzero(groups != group)
+        if others.size:
+            first, second = ours.metric(metric, others), theirs.metric(metric, others)
+            if first is not None and second is not None:
+                differences.append(first - second)
+    if (degrees := len(differences) - 1) < 1:
+        return 0.0
+    return _t_quantile(1 - level, degrees) * math.sqrt(degrees * float(np.var(differences)))
+
+
+def _t_quantile(probability: float, degrees: int) -> float:
+    """A quantile of Student's t distribution (Abramowitz and Stegun 26.7.5)."""
+    z = NormalDist().inv_cdf(probability)
+    terms = (
+        z,
+        (z**3 + z) / 4,
+        (5 * z**5 + 16 * z**3 + 3 * z) / 96,
+        (3 * z**7 + 19 * z**5 + 17 * z**3 - 15 * z) / 384,
+    )
+    return float(sum(term / degrees**power for power, term in enumerate(terms)))
