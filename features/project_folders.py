@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 PROJECT_FILE, DEFINITIONS_FILE = "project.yaml", "definitions.py"
+PROJECT_FILES = (PROJECT_FILE, "project.yml")
+
+
+def is_project(folder: Path) -> bool:
+    """Whether a folder has a project file."""
+    return any(os.path.exists(folder / name) for name in PROJECT_FILES)
 
 
 def import_folders(file: Path) -> tuple[Path, Path]:
     """The folders from which a file imports modules: its own, and its project's, if it has one."""
-    marks = (PROJECT_FILE, DEFINITIONS_FILE)
+    marks = (*PROJECT_FILES, DEFINITIONS_FILE)
     projects = (p for p in file.parents if any((p / mark).exists() for mark in marks))
     return file.parent, next(projects, file.parent)

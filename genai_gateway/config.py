@@ -5,8 +5,10 @@ It is read from the data of a YAML or JSON file. An unknown setting is an error.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +21,8 @@ from tondo.genai_gateway.upstreams.routing import Retries, Route, Target, Timeou
 
 SCHEMAS = ("anthropic", "converse", "echo", "gemini", "minilm", "openai", "openai-responses")
 _CLOUDS = ("aws", "azure", "google")
-_TIMEOUTS = Timeouts()
+_TIMEOUTS, _RETRIES = Timeouts(), Retries()
+_log = logging.getLogger("tondo.gateway")
 _LACKS = frozenset({"audios", "choices", "documents", "images", "schema", "tools"})
 
 
@@ -116,7 +119,6 @@ def _provider(name: str, fields: Fields) -> ProviderConfig:
         max_tokens_field=fields.text("max_tokens_field", ""),
         key_header=fields.text("key_header", "authorization"),
         auth=fields.text("auth", ""),
-        # YAML reads a version such as 2024-10-21 as a date.
         api_version=str(fields.any("api_version") or ""),
         delay_s=fields.number("delay_s") or 0.0,
         reads_tokens=bool(fields.flag("reads_tokens")),
@@ -156,8 +158,8 @@ def _route(name: str, fields: Fields) -> Route:
         ),
         retries=Retries(
             tries.integer("rounds", least=1) or 3,
-            tries.number("backoff_s") or 0.25,
-            tries.number("longest_wait_s") or 5.0,
+            _seconds(tries, "backoff_s", _RETRIES.backoff_s),
+            _seconds(tries, "longest_wait_s", _RETRIES.longest_wait_s),
         ),
         hedge_after_s=fields.number("hedge_after_s") or 0.0,
         policy=fields.text("policy", ""),
@@ -173,6 +175,11 @@ def _route(name: str, fields: Fields) -> Route:
     for each in (fields, times, tries):
         _done(each)
     return route
+
+
+def _seconds(fields: Fields, name: str, default: float) -> float:
+    seconds = fields.number(name)
+    return default if seconds is None else seconds
 
 
 def _target(fields: Fields) -> Target:
@@ -201,6 +208,9 @@ def _project(fields: Fields) -> ProjectLimits:
         user_usd_per_month=fields.number("user_usd_per_month") or 0.0,
     )
     _done(fields)
+    for name, limit in fields.data.items():
+        if limit == 0:
+            _log.warning("%s is 0, which means no limit", fields.place(name))
     return limits
 
 
@@ -218,6 +228,11 @@ def _check(config: GatewayConfig) -> None:
                 raise _undefined(route, "provider", target.provider, "providers", providers)
         if route.policy and route.policy not in config.policies:
             raise _undefined(route, "policy", route.policy, "policies", config.policies)
+    models = {f"{t.provider}/{t.model}" for route in config.routes.values() for t in route.targets}
+    for name in config.prices:
+        if name not in providers and not any(fnmatchcase(name, model) for model in models):
+            known = ", ".join(sorted(providers | models))
+            _log.warning("prices.%s is not used: it names none of %s", name, known)
 
 
 def _undefined(

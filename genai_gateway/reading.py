@@ -54,6 +54,11 @@ def tokens_in(data: Any, *path: str) -> int:
     return int(data) if plausible else 0
 
 
+def _meaning(text: str) -> Any:
+    """The boolean or number that an unquoted ``yes`` or ``1e3`` in a YAML file can also be."""
+    return getattr(text, "meaning", text)
+
+
 class Fields:
     """Reads the fields of one JSON object, ``data``; ``rest()`` has those that were not read.
 
@@ -67,7 +72,7 @@ class Fields:
         if not isinstance(data, dict):
             raise BadRequest(f"{where or 'the body'} is not an object", "", where)
         self.data = data
-        # YAML reads the name of a setting that is written as a bare `on` as true.
+        # YAML 1.1 reads the name of a setting that is written as a bare `on` as true.
         self._left = {"on" if name is True else name: value for name, value in data.items()}
         self.where = where
 
@@ -83,6 +88,8 @@ class Fields:
     def flag(self, name: str) -> bool | None:
         """A boolean, or None."""
         value = self._left.pop(name, None)
+        if isinstance(value, str):
+            value = _meaning(value)
         if value is not None and not isinstance(value, bool):
             raise self.wrong(name, "true or false", value)
         return value
@@ -92,6 +99,8 @@ class Fields:
         value = self._left.pop(name, None)
         if value is None:
             return None
+        if isinstance(value, str):
+            value = _meaning(value)
         if isinstance(value, bool) or not isinstance(value, int):
             raise self.wrong(name, "a whole number", value)
         if least is not None and value < least:
@@ -105,6 +114,8 @@ class Fields:
         value = self._left.pop(name, None)
         if value is None:
             return None
+        if isinstance(value, str):
+            value = _meaning(value)
         if isinstance(value, bool) or not isinstance(value, (int, float)):
             raise self.wrong(name, "a number", value)
         if not least <= value <= most:

@@ -9,8 +9,10 @@ from typing import Annotated, Any, Literal
 import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from tondo.app.control.validation import validated
 from tondo.app.errors import BadInput
 from tondo.app.platform.settings import CONFIGS
+from tondo.features.yaml_text import read_yaml_text
 
 _DEFAULTS = CONFIGS / "capacity" / "nodes.yaml"
 _HOURS_A_MONTH = 730
@@ -63,7 +65,7 @@ def load_prices(file: Path | None = None) -> Prices:
             defaults[kind] = {**defaults[kind], **node} if is_part else node
         table |= users
     try:
-        return Prices.model_validate(table)
+        return validated(Prices, table)
     except ValidationError as error:
         first = error.errors()[0]
         place = ".".join(str(part) for part in first["loc"] if part != "[key]")
@@ -72,7 +74,7 @@ def load_prices(file: Path | None = None) -> Prices:
 
 def _read(file: Path) -> dict[str, Any]:
     try:
-        table = yaml.safe_load(file.read_text())
+        table = read_yaml_text(file.read_text())
     except (yaml.YAMLError, UnicodeDecodeError) as error:
         raise BadInput(f"{file} is not YAML: {error}", _HINT) from None
     if not isinstance(table, dict):

@@ -25,6 +25,7 @@ from tondo.features.definitions import (
 from tondo.features.fingerprint import fingerprint_of, meaning
 from tondo.features.naming import did_you_mean
 from tondo.features.serial import canonical, from_data, to_data
+from tondo.features.yaml_text import as_written
 
 API_VERSION = "tondo/v1"
 DEFINITIONS: Mapping[str, type] = {
@@ -254,7 +255,7 @@ def _check_parts(document: Document) -> None:
 
 def _metadata(kind: str, document: Document) -> Mapping[str, Any]:
     """The metadata of a document. Other fields than text are rejected; an empty one is fine."""
-    metadata = document.data.get("metadata") or {}
+    metadata = as_written(document.data.get("metadata") or {})
     if not isinstance(metadata, Mapping) or not isinstance(metadata.get("name"), str):
         place = document.place("metadata", "name")
         raise BadInput(f"{place}: {kind} has no metadata.name", "Add metadata.name.")
@@ -271,7 +272,8 @@ def _metadata(kind: str, document: Document) -> Mapping[str, Any]:
 
 
 def _of_parts(kind: str, document: Document, kinds: Sequence[str] = WRITTEN) -> Resource:
-    spec = document.data.get("spec") or {}
+    spec = document.data.get("spec")
+    spec = {} if spec is None else spec
     if kind not in kinds:
         raise _not_written(kind, document.place("kind"))
     metadata = _metadata(kind, document)
@@ -279,7 +281,7 @@ def _of_parts(kind: str, document: Document, kinds: Sequence[str] = WRITTEN) -> 
         place = document.place("spec")
         raise BadInput(f"{place}: {kind} has a spec that is not a mapping of names", _EXAMPLE)
     about = {key: value for key, value in metadata.items() if key != "name" and value is not None}
-    about.setdefault("owner", spec.get("owner") or "")
+    about.setdefault("owner", as_written(spec.get("owner") or ""))
     try:
         return make(kind, metadata["name"], spec, **about, origin=document.file)
     except BadInput as error:

@@ -25,11 +25,13 @@ from pydantic import (
 
 from tondo.app.control.conditions import check
 from tondo.app.control.cron import check_cron, check_zone
+from tondo.app.control.validation import validated
 from tondo.app.control.version_facts import CHOICES, example_facts, names_in
 from tondo.app.errors import BadInput
 from tondo.app.times import read_length, read_moment, written
 from tondo.features.durations import DAY, days, duration, hours, minutes
 from tondo.features.naming import did_you_mean
+from tondo.features.yaml_text import Unquoted, as_json
 from tondo.serving.capacity.dedicated_replicas import may_be_apart
 from tondo.training.gallery import read_reference
 
@@ -58,6 +60,7 @@ def read_time(value: Any) -> Any:
 
 def read_version(value: Any) -> Any:
     """A version number from 1 on, or an alias with or without its ``@``."""
+    value = value.meaning if isinstance(value, Unquoted) else value
     text = str(value).removeprefix("@")
     if isinstance(value, bool) or not isinstance(value, int | str) or not _VERSION.fullmatch(text):
         raise ValueError(f"{value!r} is neither a version number nor an alias such as @champion")
@@ -447,7 +450,7 @@ class ScheduleSpec(Spec):
     cool_down: Duration = days(1)
     missed: Literal["run", "skip"] = "run"
     promote: bool = False
-    settings: Mapping[str, Any] = Field(default_factory=dict)
+    settings: Annotated[Mapping[str, Any], BeforeValidator(as_json)] = Field(default_factory=dict)
 
     @model_validator(mode="after")
     def _has_a_reason(self) -> ScheduleSpec:
@@ -564,7 +567,19 @@ class ExperimentSpec(Spec):
         return self
 
 
-Allowed = Annotated[tuple[str | float, ...], Field(min_length=1)]
+def _read_allowed(values: Any) -> Any:
+    """Of unquoted values, ``0.40`` and ``1e3`` are numbers, but ``NO`` and ``010`` are text."""
+    if not isinstance(values, list):
+        return values
+    return [v.meaning if isinstance(v, Unquoted) and _is_number(v) else v for v in values]
+
+
+def _is_number(value: Unquoted) -> bool:
+    is_code = value.isdecimal()  # which has leading zeros, or it would be an int already
+    return type(value.meaning) in (int, float) and not is_code
+
+
+Allowed = Annotated[tuple[str | float, ...], BeforeValidator(_read_allowed), Field(min_length=1)]
 
 
 class PartSpec(Spec):
@@ -639,7 +654,7 @@ def checked_spec(kind: str, name: str, spec: Mapping[str, Any]) -> dict[str, Any
     The default availability of tier 1 is left out, because only a plan can choose it.
     """
     try:
-        checked = SPECS[kind].model_validate(dict(spec))
+        checked = validated(SPECS[kind], dict(spec))
     except ValidationError as error:
         first = _worst(error)
         place = ".".join(["spec", *(str(part) for part in first["loc"])])

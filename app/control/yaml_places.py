@@ -9,6 +9,7 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
+from tondo.features.yaml_text import Loader
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +41,7 @@ def read_documents(text: str, file: str) -> list[Document]:
     """The documents of a YAML text that are not empty. Raises BadInput with the place."""
     documents = []
     try:
-        loader = yaml.SafeLoader(text)
+        loader = Loader(text)
         while loader.check_node():
             node = loader.get_node()
             assert node is not None
@@ -59,7 +60,7 @@ _FIX = "Fix the YAML at that place."
 def _inside(node: yaml.Node, part: object) -> tuple[yaml.Mark, yaml.Node] | None:
     """Where a field or item begins, and its value."""
     if isinstance(node, yaml.MappingNode):
-        for key, value in reversed(node.value):  # of two the last one counts
+        for key, value in reversed(node.value):  # a key of its own overrides a merged one
             if key.value == str(part):
                 return key.start_mark, value
     if isinstance(node, yaml.SequenceNode) and isinstance(part, int) and part < len(node.value):

@@ -22,6 +22,7 @@ from tondo.app.platform.cluster import NAMESPACE, Cluster, connected
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.other_nodes import beside
 from tondo.app.platform.settings import CONFIGS
+from tondo.features.yaml_text import read_yaml_text
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import FeaturesConfig, GatewayConfig, read_config
@@ -41,7 +42,7 @@ _DEFAULT = CONFIGS / "llm.yaml"
 def load_config(path: Path) -> GatewayConfig:
     """Reads the gateway's configuration. Raises NotFound, SettingsError."""
     try:
-        data = yaml.safe_load(path.read_text())
+        data = read_yaml_text(path.read_text())
         return read_config(data)
     except FileNotFoundError:
         raise NotFound(f"there is no {path}", "Run `tondo llm init` to create it.") from None

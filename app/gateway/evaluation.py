@@ -15,6 +15,7 @@ import yaml
 
 from tondo.app.errors import BadInput
 from tondo.app.gateway.client import LlmClient
+from tondo.features.yaml_text import as_json, as_written, read_yaml_text
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.prompts.evaluation import (
     Comparison,
@@ -127,27 +128,32 @@ def _question(template: PromptTemplate, variables: Mapping[str, Any]) -> Any:
         return variables
 
 
-def read_cases(path: Path, grading: Grading) -> list[dict[str, Any]]:
+def read_cases(
+    path: Path, grading: Grading, templates: Sequence[PromptTemplate] = ()
+) -> list[dict[str, Any]]:
     """Reads cases from a JSON Lines or YAML file: their ``variables`` and the ``expected`` answer.
 
-    Raises BadInput, which names the wrong case, or one without an expected answer if the grader
-    needs it.
+    The ``templates`` say which variables are booleans or numbers. Raises BadInput, which names the
+    wrong case, or one without an expected answer if the grader needs it.
     """
     try:
         text = path.read_text()
         lines = path.suffix.lower() in (".jsonl", ".ndjson")
         cases = [orjson.loads(t) for t in text.splitlines() if t.strip()] if lines else None
-        cases = yaml.safe_load(text) if cases is None else cases
+        cases = read_yaml_text(text) if cases is None else cases
     except (OSError, UnicodeDecodeError, ValueError, yaml.YAMLError) as error:
         raise BadInput(f"{path} cannot be read: {error}", "Use JSON Lines or YAML.") from None
     if not isinstance(cases, list) or not cases:
         raise BadInput(f"{path} has no list of cases", _SHAPE)
+    texts = {v.name for template in templates for v in template.variables if v.type == "text"}
     for number, case in enumerate(cases, 1):
         if not isinstance(case, dict) or not isinstance(case.get("variables"), dict):
             raise BadInput(f"{path}: case {number} has no variables", _SHAPE)
-        if grading.name in ("exact", "regex") and "expected" not in case:
+        if grading.name in ("exact", "regex") and case.get("expected") is None:
             raise BadInput(f"case {number} has no expected answer", _SHAPE)
-    return cases
+        variables = case["variables"]
+        variables |= {name: as_json(variables[name]) for name in variables.keys() - texts}
+    return [as_written(case) for case in cases]
 
 
 _SHAPE = 'Write each case as in {"variables": {"flight": "UA1"}, "expected": "yes"}.'

@@ -25,9 +25,11 @@ from pydantic import (
 )
 
 from tondo.app.access.private_urls import LOOPBACK, is_private
+from tondo.app.control.validation import validated
 from tondo.app.errors import SettingsError
 from tondo.app.platform.disks import is_shared
 from tondo.features.naming import did_you_mean
+from tondo.features.yaml_text import read_yaml_text
 
 CONFIGS = Path(__file__).resolve().parents[2] / "configs"
 _DEFAULTS = CONFIGS / "base.yaml"
@@ -62,7 +64,7 @@ Seconds = Annotated[float, Field(gt=0, allow_inf_nan=False)]
 
 
 def _switch(value: Any) -> Any:
-    """YAML reads an unquoted on or off as a boolean."""
+    """Accepts true and false, or yes and no, for on and off."""
     return ("on" if value else "off") if isinstance(value, bool) else value
 
 
@@ -495,7 +497,7 @@ def recorded_settings(data: Mapping[str, Any], home: Path | str) -> Settings:
 def checked_settings(data: Mapping[str, Any]) -> Settings:
     """Settings from data; raises SettingsError naming the first wrong key."""
     try:
-        return Settings.model_validate(data)
+        return validated(Settings, data)
     except ValidationError as error:
         raise _settings_error(error) from None
 
@@ -562,7 +564,7 @@ def _defaults() -> dict[str, Any]:
 
 def _read(path: Path) -> dict[str, Any]:
     try:
-        data = yaml.safe_load(path.read_text())
+        data = read_yaml_text(path.read_text())
     except OSError as error:
         raise SettingsError(
             f"settings file {path}: {error.strerror}", f"Start from one of {CONFIGS}/*.yaml."

@@ -8,8 +8,8 @@ from pathlib import Path
 import yaml
 
 from tondo.app.platform.settings import PROJECT_VARIABLE
-
-PROJECT_FILES = ("project.yaml", "project.yml")
+from tondo.features.project_folders import PROJECT_FILES
+from tondo.features.yaml_text import Loader
 
 
 def project_here(folder: Path | None = None) -> str:
@@ -28,7 +28,7 @@ def project_here(folder: Path | None = None) -> str:
 
 
 def _name_in(file: Path) -> str:
-    for document in yaml.safe_load_all(file.read_text(encoding="utf-8")):
+    for document in yaml.load_all(file.read_text(encoding="utf-8"), Loader):
         if isinstance(document, dict) and document.get("kind") == "Project":
             about = document.get("metadata")
             return str(about.get("name", "")) if isinstance(about, dict) else ""

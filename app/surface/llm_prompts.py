@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.errors import AppError, BadInput, Usage
+from tondo.app.errors import AppError, Usage
 from tondo.app.surface.output import (
     Output,
     OutputOption,
@@ -45,13 +45,9 @@ def add(
     file: Annotated[Path, typer.Argument(help="YAML or JSON: model, messages, variables, …")],
 ) -> None:
     """Store a prompt as a new version, unless its content is unchanged."""
-    import yaml
+    from tondo.app.gateway.prompt_files import read_prompt
 
-    try:
-        content = yaml.safe_load(file.read_text())
-    except (OSError, yaml.YAMLError) as error:
-        raise BadInput(f"{file} cannot be read: {error}") from None
-    say(f"{here().add_prompt(name, content)} is stored")
+    say(f"{here().add_prompt(name, read_prompt(file))} is stored")
 
 
 @prompts.command()
@@ -100,18 +96,24 @@ def evaluate(
     """Score versions of a prompt, or models, on the same cases, and show the worst answers."""
     import asyncio
 
-    import yaml
-
     from tondo.app.gateway.assembly import open_runs
     from tondo.app.gateway.client import LlmClient, llm_address
     from tondo.app.gateway.evaluation import GRADERS, Grading, read_cases, score_versions
+    from tondo.app.gateway.prompt_files import read_schema
     from tondo.app.platform.change_record import on_record
 
     if grader not in GRADERS:
         raise Usage(f"there is no grader {grader!r}", f"Choose from {', '.join(GRADERS)}.")
-    grading = Grading(grader, yaml.safe_load(schema.read_text()) if schema else None, judge, rubric)
+    for option, value, user in (
+        ("--schema", schema, "schema"),
+        ("--judge", judge, "judge"),
+        ("--rubric", rubric, "judge"),
+    ):
+        if value and grader != user:
+            note(f"warning: {option} has no effect without --grader {user}")
+    grading = Grading(grader, read_schema(schema) if schema else None, judge, rubric)
     templates = [_template(version) for version in versions]
-    questions = read_cases(cases, grading)
+    questions = read_cases(cases, grading, templates)
 
     async def work() -> list[VersionScore]:
         async with LlmClient(*llm_address(platform())) as client:

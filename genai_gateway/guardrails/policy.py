@@ -35,6 +35,12 @@ _SIDES: dict[str, tuple[str, ...]] = {
 _INPUT_ONLY = frozenset({"entities", "injection", "topics"})
 _THRESHOLDS = {"topics": DEFAULT_THRESHOLD}
 _KINDS = {"entities": (ENTITIES, ("person",))}
+_USED_BY = {
+    "kinds": ("pii", "entities"),
+    "phrases": ("phrases",),
+    "threshold": ("injection", "topics"),
+}
+"""The steps that read each of the settings which every step accepts."""
 _log = logging.getLogger("tondo.gateway")
 SHADOW = "shadow"
 
@@ -114,10 +120,14 @@ def _step(fields: Fields, shadow: bool, minilm_folder: str) -> Step:
     action = fields.text("action", _ACTIONS[kind][0])
     if action not in _ACTIONS[kind]:
         raise fields.wrong("action", ", ".join(_ACTIONS[kind]), action)
+    for name, kinds in _USED_BY.items():
+        if kind not in kinds and fields.data.get(name) is not None:
+            _log.warning("%s has no effect on the step %s", fields.place(name), kind)
+    is_shadow = bool(fields.flag(SHADOW)) or shadow
     threshold = fields.number("threshold", most=1.0)
     step = Step(
         kind=kind,  # type: ignore[arg-type]
-        action="flag" if shadow or fields.flag(SHADOW) else action,
+        action="flag" if is_shadow else action,
         on=_sides(fields, kind),
         kinds=_choose(fields, "kinds", *_KINDS.get(kind, (KINDS, KINDS))),
         phrases=tuple(fields.items("phrases", [])),
@@ -147,11 +157,11 @@ def _sides(fields: Fields, kind: str) -> tuple[str, ...]:
 
 
 def _topics(fields: Fields) -> dict[str, tuple[str, ...]]:
-    topics = {name: tuple(texts or ()) for name, texts in fields.mapping("topics").items()}
+    lists = fields.mapping("topics").items()
+    topics = {name: tuple(texts) if isinstance(texts, list) else () for name, texts in lists}
     sentences = [each for examples in topics.values() for each in examples]
     if (
         not topics
-        # YAML does not read names like ``no`` or ``2026`` as text.
         or not all(isinstance(name, str) for name in topics)
         or not all(topics.values())
         or not all(isinstance(s, str) and s.strip() for s in sentences)

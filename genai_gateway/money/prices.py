@@ -6,6 +6,7 @@ costs more than 1.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 
@@ -13,6 +14,7 @@ from tondo.genai_gateway.conversation import Usage
 from tondo.genai_gateway.reading import Fields
 
 USD = 1_000_000_000
+_log = logging.getLogger("tondo.gateway")
 _MILLION = 1_000_000
 _BASE = {"input", "output", "cached", "cache_written"}
 # Counts that some models price apart, and the count that includes them.
@@ -72,6 +74,8 @@ class Price:
 def read_price(fields: Fields) -> Price:
     """Reads a price in US dollars per million tokens. Raises BadRequest."""
     if fields.flag("free"):
+        for name in fields.rest():
+            _log.warning("%s has no effect, because the price is free", fields.place(name))
         return Price()
     numbers = {name: fields.number(f"{name}_usd_per_million") for name in _BASE | _DEAR.keys()}
     prices = {name: nano(value) for name, value in numbers.items() if value is not None}

@@ -16,6 +16,8 @@ from tondo.serving.inputs.plan import RequestShape
 Data = Mapping[str, Any]
 CHAIN = "chain"
 """The arm of answers that several models have given together."""
+FLAGS = {"yes": True, "on": True, "no": False, "off": False}
+"""Words in conditions that match both that text and, as in YAML 1.1, a boolean."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,8 +44,27 @@ def _hold(conditions: Mapping[str, Sequence[Any]], values: Data) -> bool:
     return all(_fits(values.get(name), allowed) for name, allowed in conditions.items())
 
 
+def is_range(allowed: Sequence[Any]) -> bool:
+    """Whether the values of a condition are the two ends of a range of numbers."""
+    return len(allowed) == 2 and all(isinstance(end, int | float) for end in allowed)
+
+
+def _with_flags(part: Data) -> Part:
+    """A part whose conditions also have the booleans that their words can mean."""
+
+    def extended(allowed: Sequence[Any]) -> list[Any]:
+        words = (value.lower() for value in allowed if isinstance(value, str))
+        return [*allowed, *(FLAGS[word] for word in words if word in FLAGS)]
+
+    conditions: dict[str, Any] = {
+        word: {name: extended(allowed) for name, allowed in part.get(word, {}).items()}
+        for word in ("when", "unless")
+    }
+    return Part(**{**part, **conditions})
+
+
 def _fits(value: Any, allowed: Sequence[Any]) -> bool:
-    if len(allowed) == 2 and all(isinstance(end, int | float) for end in allowed):
+    if is_range(allowed):
         return isinstance(value, int | float) and allowed[0] <= value <= allowed[1]
     return value in allowed
 
@@ -61,7 +82,7 @@ class Chain:
     @classmethod
     def of(cls, data: Data) -> Chain:
         """A chain from the data of its resource."""
-        return cls(tuple(Part(**part) for part in data["parts"]), data["weights"])
+        return cls(tuple(map(_with_flags, data["parts"])), data["weights"])
 
 
 @dataclass(slots=True)

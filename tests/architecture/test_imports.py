@@ -32,6 +32,7 @@ NETWORKS = ("epochs", "networks", "text", "torch")
 ONLY_HERE_MAY = {
     "features/on_ray": {"ray"},
     "features/ray_internals": {"ray"},
+    "features/yaml_text": {"yaml"},
     "features/offline/iceberg": {"pyiceberg", "sqlalchemy"},
     "features/outside/delta": {"deltalake"},
     "features/outside/iceberg": {"pyiceberg"},

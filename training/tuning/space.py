@@ -12,6 +12,7 @@ import numpy as np
 import yaml
 
 from tondo.features.errors import BadInput
+from tondo.features.yaml_text import as_json, read_yaml_text
 
 _RANGE = re.compile(r"\s*(\S+?)\.\.(\S+?)(?::(\w+))?\s*")
 _HINT = "Write a range like 2..8 or 0.01..0.3:log, or values like hist,approx."
@@ -109,7 +110,7 @@ def _option(name: str, text: str) -> Option | None:
     if ".." in text:
         return _range(name, text)
     try:
-        values = yaml.safe_load(f"[{text}]")
+        values = as_json(read_yaml_text(f"[{text}]"))
     except yaml.YAMLError:
         raise BadInput(f"cannot read {name}={text}", _HINT) from None
     return Choice(tuple(values)) if len(values) > 1 else None

@@ -1,0 +1,61 @@
+"""Reads the files of prompts and of JSON schemas, which may be YAML."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from tondo.app.errors import BadInput
+from tondo.features.yaml_text import as_json, as_written, read_yaml_text
+
+_TEXTS = frozenset({"stop", "name", "title", "description", "required", "pattern", "user"})
+"""Settings of a request, and keywords of a JSON schema, whose values are text."""
+
+
+def read_prompt(file: Path) -> Any:
+    """The data of a prompt, with the types that its variables declare. Raises BadInput."""
+    prompt = _read(file)
+    if not isinstance(prompt, dict):
+        return as_written(prompt)
+    variables = prompt.get("variables")
+    for variable in variables.values() if isinstance(variables, dict) else ():
+        if isinstance(variable, dict):
+            typed_fields = ["longest"] if _is_text(variable) else ["longest", "default"]
+            variable |= {name: as_json(variable[name]) for name in typed_fields if name in variable}
+    if "settings" in prompt:
+        prompt["settings"] = _with_types(prompt["settings"])
+    return as_written(prompt)
+
+
+def read_schema(file: Path) -> Any:
+    """The JSON schema in a file. Raises BadInput."""
+    return _with_types(_read(file))
+
+
+def _is_text(variable: dict[str, Any]) -> bool:
+    return variable.get("type") in (None, "text")
+
+
+def _with_types(data: Any) -> Any:
+    """Settings or a schema, in which ``enum: [yes, no]`` is text and ``strict: yes`` is not."""
+    if isinstance(data, list):
+        return [_with_types(item) for item in data]
+    if not isinstance(data, dict):
+        return as_json(data)
+    has_texts = data.get("type") not in ("boolean", "integer", "number")
+    texts = _TEXTS | ({"enum", "const", "default"} if has_texts else set())
+    return {
+        key: as_written(value)
+        if key in texts and not isinstance(value, dict)
+        else _with_types(value)
+        for key, value in data.items()
+    }
+
+
+def _read(file: Path) -> Any:
+    try:
+        return read_yaml_text(file.read_text(encoding="utf-8"))
+    except (OSError, UnicodeDecodeError, yaml.YAMLError) as error:
+        raise BadInput(f"{file} cannot be read: {error}", "Pass a YAML or JSON file.") from None

@@ -1,0 +1,125 @@
+"""Reads YAML that people wrote, without the silent conversions of YAML 1.1.
+
+PyYAML reads ``NO`` as false, ``010`` as 8, ``1.10`` as 1.1 and ``12:30`` as 750, and of two equal
+keys it keeps the last. Here such values stay text until it is known which type their field has,
+keys are always text, and a repeated key is an error.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Hashable
+from datetime import date, datetime
+from typing import Any
+
+import yaml
+
+_TAG = "tag:yaml.org,2002:"
+_DIGITS = re.compile(r"[-+]?[0-9]+")
+_EXPONENT = re.compile(r"[-+]?([0-9]+\.?[0-9]*|\.[0-9]+)[eE][-+]?[0-9]+")
+
+
+class Unquoted(str):
+    """An unquoted value: text, or the boolean, number or time that is its ``meaning``."""
+
+    meaning: bool | float | datetime
+
+
+def read_yaml_text(text: str) -> Any:
+    """The data of one YAML document. Raises YAMLError."""
+    return yaml.load(text, Loader)
+
+
+def typed(data: Any, where: Callable[[Unquoted], bool] = lambda value: True) -> Any:
+    """The data with the meaning of its unquoted values; those not chosen by ``where`` stay."""
+    return _mapped(data, lambda value: value.meaning if where(value) else value)
+
+
+def as_written(data: Any) -> Any:
+    """The data with its unquoted values as ordinary text."""
+    return _mapped(data, str)
+
+
+def as_json(data: Any) -> Any:
+    """The data for a field of no declared type: with booleans and numbers, but times as text."""
+    return as_written(typed(data, lambda value: not isinstance(value.meaning, datetime)))
+
+
+def _mapped(data: Any, convert: Callable[[Unquoted], Any]) -> Any:
+    if isinstance(data, dict):
+        return {key: _mapped(value, convert) for key, value in data.items()}
+    if isinstance(data, list):
+        return [_mapped(value, convert) for value in data]
+    return convert(data) if isinstance(data, Unquoted) else data
+
+
+class Loader(yaml.SafeLoader):
+    """PyYAML's safe loader with the rules of this module."""
+
+    def construct_document(self, node: yaml.Node) -> Any:
+        """The data of a document. Raises YAMLError for a key that has two different values."""
+        self._check_keys(node, set())
+        return super().construct_document(node)  # type: ignore[no-untyped-call]
+
+    def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
+        """The value of a node; an ``Unquoted`` if converting it would lose how it was written."""
+        if not isinstance(node, yaml.ScalarNode) or node.style:
+            return super().construct_object(node, deep)
+        text, kind = str(node.value), node.tag.removeprefix(_TAG)
+        if kind == "value" or (kind in ("int", "float") and ":" in text):
+            return text
+        if kind in ("str", "int") and _DIGITS.fullmatch(text):
+            return int(text) if kind == "int" and str(int(text)) == text else _or(text, int(text))
+        if kind == "str":
+            return _or(text, float(text)) if _EXPONENT.fullmatch(text) else text
+        try:
+            value = super().construct_object(node, deep)
+        except ValueError:  # it only looks like a date or a number, such as 2025-02-30
+            return text
+        if isinstance(value, date) and not isinstance(value, datetime):
+            return text
+        is_exact = str(value).lower() == text.lower() and not isinstance(value, datetime)
+        return value if value is None or is_exact else _or(text, value)
+
+    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
+        """A mapping whose keys are text, as they were written."""
+        self.flatten_mapping(node)
+        return {self._key(key): self.construct_object(value, deep) for key, value in node.value}
+
+    def _key(self, node: yaml.Node) -> str:
+        if not isinstance(node, yaml.ScalarNode):
+            raise _error("a key must be a name, not a list or a mapping", node)
+        return str(node.value)
+
+    def _check_keys(self, node: yaml.Node, parents: set[int]) -> None:
+        """Runs before merges (``<<``) are resolved, because a mapping may override those."""
+        if id(node) in parents:
+            raise _error("an alias refers to the value that contains it", node)
+        if isinstance(node, yaml.ScalarNode):
+            return
+        children = node.value
+        if isinstance(node, yaml.MappingNode):
+            first: dict[str, yaml.Node] = {}
+            for key, value in node.value:
+                other = first.setdefault(self._key(key), value)
+                if key.value != "<<" and not _are_same(other, value):
+                    line = other.start_mark.line + 1
+                    raise _error(f"the key {key.value!r} is already set in line {line}", key)
+            children = [value for _, value in node.value]
+        for child in children:
+            self._check_keys(child, parents | {id(node)})
+
+
+def _are_same(one: yaml.Node, other: yaml.Node) -> bool:
+    are_scalars = isinstance(one, yaml.ScalarNode) and isinstance(other, yaml.ScalarNode)
+    return one is other or (are_scalars and (one.tag, one.value) == (other.tag, other.value))
+
+
+def _or(text: str, meaning: bool | float | datetime) -> Unquoted:
+    value = Unquoted(text)
+    value.meaning = meaning
+    return value
+
+
+def _error(problem: str, node: yaml.Node) -> yaml.YAMLError:
+    return yaml.constructor.ConstructorError(None, None, problem, node.start_mark)
