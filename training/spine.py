@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.algebra.view import counting, event_ids
 from tondo.features.dtypes import from_arrow
 from tondo.features.errors import BadInput
 from tondo.features.facts import ARRIVED
@@ -17,6 +19,7 @@ from tondo.features.naming import did_you_mean
 from tondo.features.offline.events import EventTable, LakeEvents, events_of
 from tondo.features.offline.lake import Lake
 from tondo.features.plan import ServicePlan
+from tondo.features.sources import Source
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.columns import computed
 
@@ -45,6 +48,31 @@ def spine_columns(model: CanvasModel, plans: Iterable[ServicePlan]) -> list[str]
     expressions = [*spine.labels().values(), *([] if spine.where is None else [spine.where])]
     names = [name for expression in expressions for name in expression.names()]
     return list(dict.fromkeys([*_kept(model, plans), *names]))
+
+
+def read_spine(
+    model: CanvasModel,
+    table: EventTable,
+    snapshot: int,
+    plans: Sequence[ServicePlan],
+    sources: Iterable[Source] = (),
+) -> pa.Table:
+    """The spine of a snapshot of its table, with one row for each event id, as in features.
+
+    ``sources`` are the applied ones, of which one may declare the id of the table's rows.
+    """
+    place, columns = model.spine.table, spine_columns(model, plans)
+    declared = [s for s in sources if s.table == place] if isinstance(place, str) else [place]
+    source = next((each for each in declared if each.id_columns and each.schema), None)
+    if source is None or not {*source.deciding_columns(columns)} <= {*table.names()}:
+        return build_spine(model, table.scan(snapshot, columns), plans)
+    # An event that is too late for features is still a label.
+    source = replace(source, lateness=None)
+    ids = event_ids(table.scan(snapshot, source.id_columns), source).drop_null()
+    if len(ids.unique()) == len(ids):
+        return build_spine(model, table.scan(snapshot, columns), plans)
+    rows = table.scan(snapshot, [*dict.fromkeys([*columns, *source.deciding_columns(columns)])])
+    return build_spine(model, counting(rows, source), plans)
 
 
 def build_spine(model: CanvasModel, table: pa.Table, plans: Iterable[ServicePlan]) -> pa.Table:

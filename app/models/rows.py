@@ -32,7 +32,7 @@ from tondo.training.learnable_rows import check_rows, rows_of_split
 from tondo.training.package import Package
 from tondo.training.progress import Progress, Report
 from tondo.training.sampling import sampled
-from tondo.training.spine import LABEL, build_spine, spine_columns, spine_table
+from tondo.training.spine import LABEL, read_spine, spine_columns, spine_table
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,8 @@ class RowSource:
         versions = versions_that_read(self.platform, gallery, plan)
         lake = self.platform.lake()
         record_origin(self.folder, self._origin(spine_columns(self.model, [plan, *needed])))
-        frame = served_frame(self.model, plan, lake, versions, self.folder, needed)
+        sources = self.platform.library().sources()
+        frame = served_frame(self.model, plan, lake, versions, self.folder, needed, sources)
         check_rows(self.model, read_frame(self.model, frame))
         return {plan.name: frame}
 
@@ -93,9 +94,8 @@ class RowSource:
     ) -> dict[str, TrainingFrame]:
         """Joins the widest service first; services with a subset of its columns need no join."""
         lake = self.platform.lake()
-        columns = spine_columns(self.model, needed)
-        rows = spine_table(self.model, lake)
-        spine = build_spine(self.model, rows.scan(rows.latest(), columns), needed)
+        rows, sources = spine_table(self.model, lake), self.platform.library().sources()
+        spine = read_spine(self.model, rows, rows.latest(), needed, sources)
         check_rows(self.model, spine)
         spine = rows_of_split(self.model, spine)
         if self.sample:

@@ -21,11 +21,12 @@ from tondo.features.fingerprint import covers
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.plan import ServicePlan
 from tondo.features.reading.files import file_digest
+from tondo.features.sources import Source
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame
 from tondo.training.gallery import Gallery, having
-from tondo.training.spine import build_spine, spine_columns, spine_table
+from tondo.training.spine import read_spine, spine_table
 
 SERVED_AT, SERVED_BY = "__served_at", "__served_by"
 """The columns of the request's time and of the model version that answered it."""
@@ -38,15 +39,16 @@ def served_frame(
     versions: Collection[Version],
     folder: Path,
     needed: Collection[ServicePlan] = (),
+    sources: Collection[Source] = (),
 ) -> TrainingFrame:
     """Joins labelled rows by request id with the features that ``versions`` were served.
 
     Rows of other requests are left out. The result also has the keys and request fields that the
-    ``needed`` plans read. Raises BadInput if no row remains.
+    ``needed`` plans read. ``sources`` are as in ``read_spine``. Raises BadInput if no row remains.
     """
     rows, plans = spine_table(model, lake), [plan, *needed]
     snapshot = rows.latest()
-    spine = build_spine(model, rows.scan(snapshot, spine_columns(model, plans)), plans)
+    spine = read_spine(model, rows, snapshot, plans, sources)
     tables, logged = logged_features(lake, plan, versions)
     joined = None if logged is None else _joined(spine, model.spine.served, logged)
     if joined is None or not joined.num_rows:

@@ -25,6 +25,7 @@ from tondo.app.store.features import given_row, put_in, request_row
 from tondo.app.store.previews import preview_file
 from tondo.app.times import read_as_of, read_duration, read_moment, read_span
 from tondo.features.library import Library
+from tondo.features.offline.column_history import missing_history
 from tondo.features.offline.dated_spine import Dates
 from tondo.features.offline.labels import Label
 from tondo.features.offline.splits import Split, entity_splits
@@ -200,7 +201,7 @@ def join(platform: Platform, who: Identity, request: Join, advance: Advance, out
     """Joins rows with features as of their times; the result is a file."""
     with usage():
         plan, rows = _joined(platform, who, request)
-    return retrieval.join(platform, plan, rows, Path(out), advance)
+    return _with_history(platform, plan, retrieval.join(platform, plan, rows, Path(out), advance))
 
 
 @operation("POST", "/sets", Role.DEVELOPER, Scope.CHOSEN)
@@ -213,7 +214,14 @@ def create_set(platform: Platform, who: Identity, request: NewSet, advance: Adva
         splits = _splits(tuple(plan.key_columns), request)
     created = retrieval.create_set(platform, plan, rows, splits, advance)
     mark_set(platform, who, created["id"])
-    return created
+    return _with_history(platform, plan, created)
+
+
+def _with_history(platform: Platform, plan: ServicePlan, result: Data) -> Data:
+    """The result of a join, with remarks on columns that stored rows lack."""
+    lake = platform.lake()
+    remarks = (text for v in plan.views for text in missing_history(v.view, lake, v.aggregations))
+    return {**result, "remarks": [*result["remarks"], *dict.fromkeys(remarks)]}
 
 
 @operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -227,7 +235,11 @@ def rebuild_set(platform: Platform, who: Identity, id: str, advance: Advance, ou
 def materialize(platform: Platform, view: str, request: Until, advance: Advance) -> Data:
     """Loads a view's history into the online store."""
     until = end_of(platform, request.until) if request.until else None
-    return online.bring_online(platform, view, until, advance)
+    done = online.bring_online(platform, view, until, advance)
+    name, _, fingerprint = done["view"].partition("@")
+    gaps = missing_history(platform.library().meaning(name, fingerprint), platform.lake())
+    remarks = [*done.get("remarks", ()), *gaps]
+    return done | ({"remarks": remarks} if remarks else {})
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)

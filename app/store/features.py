@@ -12,7 +12,7 @@ import orjson
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
 from tondo.app.store.large_work import ingest_files
-from tondo.app.store.load_lock import load_lock
+from tondo.app.store.load_lock import id_lock, load_lock
 from tondo.app.store.online import to_materialize
 from tondo.app.store.storage_quota import StorageQuota
 from tondo.app.store.stream_ingest import ingest_stream
@@ -23,7 +23,9 @@ from tondo.features.language.expressions import fits
 from tondo.features.language.values import checked_value
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
-from tondo.features.offline.ingest import IngestReport, Range, replace_range
+from tondo.features.offline.ingest import IngestReport, Range, replace_range, within
+from tondo.features.offline.lake import with_table_schema
+from tondo.features.offline.load_review import added_rows, review
 from tondo.features.plan import ServicePlan, resolve
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
@@ -70,12 +72,30 @@ def put_in(
         if stream:
             return ingest_stream(platform, source, files, again, advance, format, needed)
         quota.check_ingest(source, files, span, again, format=format, needed=needed)
-        if span is None:
-            done = _ingested(ingest_files(platform, source, files, again=again, **options))
-        else:
-            done = _ingested(replace_range(platform.lake(), source, files, span, **options))
+        with id_lock(platform, source):
+            if span is None:
+                report = ingest_files(platform, source, files, again=again, **options)
+            else:
+                report = replace_range(platform.lake(), source, files, span, **options)
+    done = _ingested(report)
+    done["remarks"] += _reviewed(platform, library, source, report, span)
     views = [] if done["nothingToDo"] else to_materialize(platform, library, source)
     return done | ({"toMaterialize": views} if views else {})
+
+
+def _reviewed(
+    platform: Platform, library: Library, source: Source, report: IngestReport, span: Range | None
+) -> list[str]:
+    """Remarks on the rows that a load added but that features will not count."""
+    if not (report.rows and report.snapshot):
+        return []
+    lake, views = platform.lake(), [v for v in library.views() if v.source.name == source.name]
+    snapshots = [each.id for each in lake.history(source.table).snapshots]
+    before = dict(zip(snapshots[1:], snapshots, strict=False)).get(report.snapshot)
+    with lake.reading(source.table, report.snapshot):
+        where = within(source, span) if span else ()
+        read = added_rows(lake, source.table, before, report.snapshot, where)
+        return list(review(read, with_table_schema(source, lake), views))
 
 
 def _needed(library: Library, source: Source) -> dict[str, DType | None]:
@@ -159,6 +179,8 @@ def _ingested(done: IngestReport) -> Data:
         "ignored": list(done.ignored),
         "leftOut": dict(done.left_out),
         "remarks": [*done.remarks, *([doubled] if done.doubled else [])],
+        **({"conflicting": done.conflicting} if done.conflicting else {}),
+        **({"brokenRules": dict(done.broken_rules)} if done.broken_rules else {}),
     }
 
 

@@ -1,22 +1,38 @@
-"""Lets a project with a data quota load one thing at a time, so that loads cannot share room."""
+"""Makes loads wait for each other where each has to see what the others added."""
 
 from __future__ import annotations
 
 import fcntl
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 
+from tondo.app.platform.compose import Platform
 from tondo.app.store.storage_quota import StorageQuota
+from tondo.features.sources import Source
 
 
 @contextmanager
 def load_lock(quota: StorageQuota) -> Iterator[None]:
     """Waits for the project's other loads. Hold it from the check until the rows are stored."""
-    if not quota.quotas:
+    with _locked(quota.platform, quota.project) if quota.quotas else nullcontext():
         yield
-        return
-    folder = quota.platform.home.run / "loads"
+
+
+@contextmanager
+def id_lock(platform: Platform, source: Source) -> Iterator[None]:
+    """Waits for other loads into the table of a source with event ids, which may have the same."""
+    with (
+        _locked(platform, f"@{source.table}")
+        if source.event_id and not source.at
+        else nullcontext()
+    ):
+        yield
+
+
+@contextmanager
+def _locked(platform: Platform, name: str) -> Iterator[None]:
+    folder = platform.home.run / "loads"
     folder.mkdir(parents=True, exist_ok=True)
-    with (folder / f"{quota.project}.lock").open("a") as file:
+    with (folder / f"{name}.lock").open("a") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield

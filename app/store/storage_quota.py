@@ -76,9 +76,9 @@ class StorageQuota:
         tolerance = self.platform.settings.lake.future_tolerance_s * SECOND
         latest = self.platform.clock.now() + tolerance
         screen = Screen(intake.source, latest, tolerance, intake.is_first)
-        with known_rows(lake, intake.source) as known:
-            valid = (screen.accept(table, "") for file in intake.todo for table in file.tables())
-            new = _size_of(valid if is_whole else map(known.fresh, valid))
+        with known_rows(lake, intake.source, again) as known:
+            tables = (table for file in intake.todo for table in file.tables())
+            new = _size_of(screen.accept(table, "", None if span else known) for table in tables)
         rejected = _size_of(screen.dead)
         if new.rows or rejected.rows:
             rows = new.rows + rejected.rows - screen.counts["unexpected"]  # these are in both

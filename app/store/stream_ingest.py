@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
+
+import pyarrow as pa
 
 from tondo.app.control.plane import EVENTS, stream_actors
 from tondo.app.errors import BadInput
@@ -15,9 +19,14 @@ from tondo.app.store.online import answered
 from tondo.app.store.storage_quota import StorageQuota
 from tondo.app.streaming.event_sources import check_no_topic
 from tondo.app.streaming.processors import processors_here, running_actor
-from tondo.features.offline.ingest import open_rows
+from tondo.features.offline.ingest import BROKEN, REASON, dead_letter_name, open_rows
+from tondo.features.offline.known_rows import known_rows
+from tondo.features.offline.lake import Lake, source_table
+from tondo.features.offline.load_review import added_rows, conflict_remark, conflicts_in, rows_text
 from tondo.features.offline.open_schema import Needed
+from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
+from tondo.features.reading.table import TypedRows
 from tondo.features.sources import Source
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.screen import OUTCOMES
@@ -50,6 +59,8 @@ def ingest_stream(
     folder = platform.home.log / str(source.stream) / "files"
     admit = StorageQuota.of_resource(platform, "Source", source.name).check_files
     before = _brought_in(platform, source)
+    letters = _letters_snapshot(lake, source)
+    conflicts = [*_conflicts(lake, source, opened)]
     with closing(_log(platform, source)) as log:
         written: Any = log if cluster is None else ForwardedLog(log, cluster, source.name)
         done = append_files(
@@ -58,6 +69,7 @@ def ingest_stream(
     advance("landing", 0, 0)
     after = _brought_in(platform, source)
     counts = {outcome: after[outcome] - before[outcome] for outcome in OUTCOMES}
+    broken = _broken_rules(lake, source, letters)
     has_table = source.table in lake.tables()
     return {
         "table": source.table,
@@ -71,8 +83,48 @@ def ingest_stream(
         "skipped": list(done.skipped),
         "ignored": list(left_out),
         "leftOut": dict(left_out),
-        "remarks": list(done.remarks),
+        "remarks": [*done.remarks, *(conflicts if done.rows else ())],
+        **({"brokenRules": broken} if broken else {}),
     }
+
+
+def _conflicts(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterator[str]:
+    """Remarks on rows that share an event id but differ. The log itself only compares ids."""
+    if not source.id_columns:
+        return
+
+    def read(columns: Sequence[str] = ()) -> Iterator[pa.Table]:
+        copies = (replace(file, remarks=Remarks()) for file in files)  # or they would count twice
+        tables = (table for file in copies for table in file.tables())
+        return (table.filter(table.column(source.event_time).is_valid()) for table in tables)
+
+    found = conflicts_in(read, source, source.id_columns)
+    yield from conflict_remark(found, source.id_columns, "the first one in the log")
+    if source.table in lake.tables() and not lake.describe(source.table).spec.lacking(
+        source_table(source)
+    ):
+        with known_rows(lake, source) as known:
+            count = sum(known.split(table)[1].num_rows for table in read())
+        if count:
+            yield (
+                f"the values of {rows_text(count)} differ from the stored row with the same "
+                f"{', '.join(source.id_columns)}. Of these duplicates, the stored rows still count"
+            )
+
+
+def _letters_snapshot(lake: Lake, source: Source) -> int | None:
+    name = dead_letter_name(source)
+    return lake.describe(name).snapshot if name in lake.tables() else None
+
+
+def _broken_rules(lake: Lake, source: Source, since: int | None) -> dict[str, int]:
+    """How many events each rule has rejected since a snapshot of the dead letters."""
+    latest = _letters_snapshot(lake, source)
+    if latest is None or source.expect is None or source.keeps_unexpected:
+        return {}
+    read = added_rows(lake, dead_letter_name(source), since, latest)
+    reasons = (reason for rows in read([REASON]) for reason in rows[REASON].to_pylist())
+    return dict(Counter(why.removeprefix(BROKEN) for why in reasons if why.startswith(BROKEN)))
 
 
 class ForwardedLog:

@@ -94,6 +94,8 @@ def materialize(
     trained on are loaded too; view@fingerprint loads one definition only.
     """
     done = here().materialize(view, until)
+    for remark in done.get("remarks", ()):
+        note(remark)
     for each in (done, *done.get("kept", ())):
         if "earlierThan" in each:
             note(
@@ -252,11 +254,19 @@ def _left_out(columns: Mapping[str, str]) -> list[str]:
 def _ingest_text(done: dict[str, Any]) -> str:
     if done["nothingToDo"]:
         return f"nothing to do: {done['table']} has these files already (--again forces them)"
-    lost = {"refused": "from the future", "malformed": "malformed", "late": "too late"}
-    bad = [f"{done[key]} {why}" for key, why in lost.items() if done.get(key)]
+    rules = done.get("brokenRules", {})
+    lost = {
+        "from the future": done["refused"] - sum(rules.values()),
+        **{f"against the rule {name!r}": count for name, count in rules.items()},
+        "malformed": done["malformed"],
+        "too late": done.get("late", 0),
+        "in conflict with stored rows": done.get("conflicting", 0),
+    }
+    bad = [f"{count} {why}" for why, count in lost.items() if count > 0]
     rejected = f" ({', '.join(bad)}: in its dead-letter table)" if bad else ""
     instead = f", replacing {done['replaced']:,}" if done.get("replaced") else ""
     known = f"; {done['known']:,} more were already loaded" if done.get("known") else ""
+    known += f"; {done['duplicates']:,} more had a known id" if done.get("duplicates") else ""
     return f"{counted(done['rows'], 'row')} into {done['table']}{instead}{rejected}{known}"
 
 

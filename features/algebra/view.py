@@ -175,7 +175,11 @@ def event_ids(events: pa.Table, source: Source) -> pa.Array:
 
     Several columns are joined into one text of lengths and values, which is unambiguous.
     """
-    columns = [*typed_columns(events, source, source.id_columns).values()]
+    return joined_ids([*typed_columns(events, source, source.id_columns).values()])
+
+
+def joined_ids(columns: Sequence[pa.Array]) -> pa.Array:
+    """One value for each row that identifies its values in these columns; null if one is null."""
     if len(columns) == 1:
         return columns[0]
     parts = []

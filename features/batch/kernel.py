@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.features.aggregations import Aggregation
 from tondo.features.algebra.compiled import CompiledAggregation
+from tondo.features.algebra.fact_rows import whole_facts
 from tondo.features.algebra.view import ViewAlgebra, counting, micros, typed_columns
 from tondo.features.batch.history import History, Moments
 from tondo.features.batch.queries import Ints, Mask, Questions, entity_codes, numbers_of
@@ -56,6 +57,9 @@ def features_as_of(
     events = events.combine_chunks()  # once, because several steps read the same columns
     if known_from is None:
         events = counting(events, plan.view.source)
+        known_from = micros(events.column(plan.view.source.available_at))
+    if plan.view.source.has_facts:
+        events = whole_facts(events, plan.view)
         known_from = micros(events.column(plan.view.source.available_at))
     times = spine.column(AS_OF).combine_chunks()
     questions, block, history = _placed(plan, events, known_from, spine, times, inclusive)

@@ -19,7 +19,8 @@ from tondo.features.errors import BadInput, Conflict
 from tondo.features.facts import ALWAYS, with_times
 from tondo.features.frozen import FrozenMap
 from tondo.features.naming import did_you_mean
-from tondo.features.offline.known_rows import known_rows
+from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.known_rows import KnownRows, known_rows
 from tondo.features.offline.lake import (
     MARK,
     REPEATED,
@@ -30,6 +31,7 @@ from tondo.features.offline.lake import (
     source_table,
 )
 from tondo.features.offline.open_schema import Needed, with_open_schema
+from tondo.features.offline.replacing import losses, refuse_emptying, rows_by_day
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_files, file_digest
@@ -44,7 +46,8 @@ Progress = Callable[[str, int, int], None]
 """Called with the name of a task, how much of it is done, and the total (0 if unknown)."""
 REASON, FILE = "__reason", "__file"
 """The columns that a dead letter has in addition to those of its source."""
-"""How the name of a table ends that has the rows refused by another one."""
+BROKEN = "not as expected: "
+"""What the reason of a dead letter begins with if a rule, whose name follows, rejected it."""
 REPLACED = f"{MARK}replaced"
 """The summary key for the time at which a range was last replaced, UTC µs."""
 Range = tuple[int, int]
@@ -55,10 +58,11 @@ Range = tuple[int, int]
 class IngestReport:
     """The result of an ingestion.
 
-    ``rows`` were added to the table. Two kinds went to the dead-letter table: ``refused`` rows
-    claim to be available in the future, ``malformed`` ones lack a time. ``left_out`` maps columns
-    that were not loaded to the reason. ``remarks`` are decisions about values, such as local times
-    when clocks changed.
+    ``rows`` were added to the table. Three kinds went to the dead-letter table: ``refused`` rows
+    claim to be available in the future or break a rule (counted by name in ``broken_rules``),
+    ``malformed`` ones lack a time, and ``conflicting`` ones differ from a stored row with their
+    event id. ``left_out`` maps columns that were not loaded to the reason. ``remarks`` are
+    decisions about values, such as local times when clocks changed.
 
     ``skipped`` files were already in the table; ``nothing_to_do`` means that all were. ``known``
     rows were already there from other files and were not added again. Without an ``event_id``,
@@ -78,6 +82,8 @@ class IngestReport:
     doubled: int = 0
     replaced: int = 0
     remarks: tuple[str, ...] = ()
+    conflicting: int = 0
+    broken_rules: Mapping[str, int] = field(default_factory=FrozenMap)
 
     @property
     def ignored(self) -> tuple[str, ...]:
@@ -100,9 +106,10 @@ def ingest(
     """Adds files, or folders of files, to the source's table in one atomic snapshot.
 
     Files that the table already has (by the digest of their bytes) are skipped, unless ``again``;
-    so are single rows if the source has an ``event_id``. ``future_tolerance`` is in µs. ``format``
-    overrides the format that the source declares. If the source declares no schema, columns that
-    are not ``needed`` may be left out.
+    so are single rows if the source has an ``event_id``. A row that differs from the stored one
+    with its id is never added. ``future_tolerance`` is in µs. ``format`` overrides the format that
+    the source declares. If the source declares no schema, columns that are not ``needed`` may be
+    left out.
 
     Raises NotFound for a missing file, BadInput with file, column and row for data that does not
     match the source, Unavailable if the disk is full. Nothing is added then.
@@ -113,9 +120,8 @@ def ingest(
     source = intake.source
     now = (clock or SystemClock()).now()
     screen = Screen(source, now + future_tolerance, future_tolerance, intake.is_first)
-    with known_rows(lake, source) as known:
-        pieces = typed_pieces(lake, intake, screen, progress)
-        new = pieces if again else map(known.fresh, pieces)
+    with known_rows(lake, source, again) as known:
+        new = _then_letters(lake, intake, screen, typed_pieces(intake, screen, progress, known))
         try:
             snapshot = lake.append(source.table, new, digest=intake.digest)
         except Conflict:
@@ -148,10 +154,13 @@ class Intake:
         known: int = 0,
     ) -> IngestReport:
         """The report for an intake that was committed; ``remarks`` are added to the files' own."""
-        skipped = known if self.source.event_id else 0
+        skipped, conflicting = known if self.source.event_id else 0, counts["conflicting"]
+        broken = {
+            key.removeprefix(BROKEN): n for key, n in counts.items() if key.startswith(BROKEN)
+        }
         return IngestReport(
             self.source.table,
-            counts["accepted"] - skipped,
+            counts["accepted"] - skipped - conflicting,
             counts["refused"],
             counts["malformed"],
             snapshot,
@@ -161,15 +170,29 @@ class Intake:
             doubled=known - skipped,
             remarks=(
                 *sum((*remarks, *(rows.remarks for rows in self.todo)), Remarks()).texts(),
-                *_kept(self.source, counts.get("unexpected", 0)),
+                *_kept(self.source, counts.get("unexpected", 0), broken),
+                *_conflicting(self.source, conflicting),
             ),
+            conflicting=conflicting,
+            broken_rules={} if self.source.keeps_unexpected else broken,
         )
 
 
-def _kept(source: Source, count: int) -> Iterator[str]:
+def _kept(source: Source, count: int, rules: Iterable[str]) -> Iterator[str]:
     if count:
         letters = dead_letter_name(source)
-        yield f"{count:,} rows are not as expected, but are kept (see {letters})"
+        names = "; ".join(rules)
+        yield f"{count:,} rows are not as expected, but are kept (see {letters}): {names}"
+
+
+def _conflicting(source: Source, count: int) -> Iterator[str]:
+    if count:
+        rows = "1 row differs" if count == 1 else f"{count:,} rows differ"
+        yield (
+            f"{rows} from the stored row with the same {', '.join(source.id_columns)}. The stored "
+            f"rows still count, and the duplicates are in {dead_letter_name(source)}. To correct "
+            f"rows, load their whole days: tondo features ingest {source.name} FILE --replace DAY"
+        )
 
 
 def open_intake(
@@ -278,8 +301,8 @@ class Screen:
     counts: Counter[str] = field(default_factory=Counter)
     dead: list[pa.Table] = field(default_factory=list)
 
-    def accept(self, rows: pa.Table, file: str) -> pa.Table:
-        """The valid rows; the others are kept as dead letters with their reason."""
+    def accept(self, rows: pa.Table, file: str, known: KnownRows | None = None) -> pa.Table:
+        """The valid rows that are not ``known``; invalid ones are kept as dead letters."""
         if self.source.available_at == APPENDED:  # files have no append time: use the event time
             place = rows.column_names.index(APPENDED)
             rows = rows.set_column(place, APPENDED, rows.column(self.source.event_time))
@@ -306,11 +329,24 @@ class Screen:
             *unexpected.items(),
         ):
             if chosen.any():
-                letters = rows.filter(pa.array(chosen))
-                for name, text in ((REASON, reason), (FILE, file)):
-                    letters = letters.append_column(name, pa.repeat(text, letters.num_rows))
-                self.dead.append(letters)
-        return rows.filter(pa.array(~refused)) if refused.any() else rows
+                self._set_aside(rows.filter(pa.array(chosen)), reason, file)
+        self.counts.update({reason: int(chosen.sum()) for reason, chosen in unexpected.items()})
+        valid = rows.filter(pa.array(~refused)) if refused.any() else rows
+        if known is None:
+            return valid
+        new, differing = known.split(valid)
+        if differing.num_rows:
+            self.counts["conflicting"] += differing.num_rows
+            reason = (
+                f"differs from the stored row with the same {', '.join(self.source.id_columns)}"
+            )
+            self._set_aside(differing, reason, file)
+        return new
+
+    def _set_aside(self, letters: pa.Table, reason: str, file: str) -> None:
+        for name, text in ((REASON, reason), (FILE, file)):
+            letters = letters.append_column(name, pa.repeat(text, letters.num_rows))
+        self.dead.append(letters)
 
     def _unexpected(self, rows: pa.Table, others: Mask) -> dict[str, Mask]:
         """The rows that are not as expected, by the reason, but for ``others``."""
@@ -351,20 +387,24 @@ def store_dead_letters(
 
 
 def typed_pieces(
-    lake: Lake, intake: Intake, screen: Screen, progress: Progress | None
+    intake: Intake, screen: Screen, progress: Progress | None, known: KnownRows | None = None
 ) -> Iterator[pa.Table]:
-    """The valid rows of all files that are still to be read; ``screen`` counts them on the way.
-
-    After the last of them, and before they are committed, stores the dead letters.
-    """
+    """The valid rows of all files that are still to be read; ``screen`` counts them on the way."""
     task, done = f"ingest {intake.source.name}", 0
     total = sum(rows.reader.rows for rows in intake.todo)
     for rows in intake.todo:
         for table in rows.tables():
-            yield screen.accept(table, rows.file.name)
+            yield screen.accept(table, rows.file.name, known)
             done += table.num_rows
             if progress is not None:
                 progress(task, done, max(done, total))
+
+
+def _then_letters(
+    lake: Lake, intake: Intake, screen: Screen, pieces: Iterator[pa.Table]
+) -> Iterator[pa.Table]:
+    """The same rows. After the last of them, and before they are committed, stores dead letters."""
+    yield from pieces
     store_dead_letters(lake, intake.source, screen.dead, intake.digest, screen.counts["unexpected"])
 
 
@@ -389,7 +429,8 @@ def replace_range(
     """Replaces all rows of the source's table in a range with those of the files.
 
     Makes one snapshot; repeating it gives the same rows. Raises the same errors as ``ingest``, and
-    BadInput for a row outside the range. The table is then unchanged.
+    BadInput for a row outside the range or if rejected rows would leave a day empty. The table is
+    then unchanged.
     """
     if source.has_facts:
         raise BadInput(
@@ -400,13 +441,45 @@ def replace_range(
     source = intake.source
     now = (clock or SystemClock()).now()
     screen = Screen(source, now + future_tolerance, future_tolerance)
-    rows = _within(source, span, typed_pieces(lake, intake, screen, progress))
+    time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
+    old_days = rows_by_day(rows[time] for rows in table.pieces(table.latest(), [time], old))
+    new_days = Counter[int]()
+
+    def checked(known: KnownRows) -> Iterator[pa.Table]:
+        is_elsewhere = known.ids_outside(*span)
+        for rows in _within(source, span, typed_pieces(intake, screen, progress)):
+            new_days.update(rows_by_day([rows[time]]))
+            screen.counts["elsewhere"] += int(is_elsewhere(rows).sum()) if source.event_id else 0
+            yield rows
+        reasons = Counter(why for letters in screen.dead for why in letters[REASON].to_pylist())
+        refuse_emptying(old_days, new_days, (letters[time] for letters in screen.dead), reasons)
+
+    with known_rows(lake, source) as known:
+        rows = _then_letters(lake, intake, screen, checked(known))
+        summary = {REPLACED: str(now)}
+        result = lake.replace(source.table, old, rows, digest=intake.digest, summary=summary)
+    report = intake.report(screen.counts, result.snapshot or lake.describe(source.table).snapshot)
+    remarks = (
+        *report.remarks,
+        *losses(source.table, old_days, new_days),
+        *_elsewhere(source, screen.counts["elsewhere"]),
+    )
+    return replace(report, replaced=result.removed, remarks=remarks)
+
+
+def within(source: Source, span: Range) -> list[Condition]:
+    """The conditions for the rows whose event time is in a range."""
     first, end = span
-    old = [Condition(source.event_time, ">=", first), Condition(source.event_time, "<", end)]
-    summary = {REPLACED: str(now)}
-    result = lake.replace(source.table, old, rows, digest=intake.digest, summary=summary)
-    snapshot = result.snapshot or lake.describe(source.table).snapshot
-    return replace(intake.report(screen.counts, snapshot), replaced=result.removed)
+    return [Condition(source.event_time, ">=", first), Condition(source.event_time, "<", end)]
+
+
+def _elsewhere(source: Source, count: int) -> Iterator[str]:
+    if count:
+        yield (
+            f"{count:,} of the new rows have the same {', '.join(source.id_columns)} as a row "
+            "outside the range. Of these duplicates, the first to become available counts. To move "
+            "a row, replace a range that has both its old and its new time"
+        )
 
 
 def _within(source: Source, span: Range, pieces: Iterator[pa.Table]) -> Iterator[pa.Table]:

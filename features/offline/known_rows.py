@@ -1,7 +1,8 @@
 """Finds rows that a source's table already has, for example because monthly files overlap.
 
 Equal rows have equal event times. So only data files with overlapping times are read, each of them
-once, and their other columns only if times match. Rows are compared by digest.
+once, and their other columns only if times match. A known event id can come with another time, so
+ids are read from the files whose range of ids overlaps. Rows are compared by digest.
 """
 
 from __future__ import annotations
@@ -11,18 +12,23 @@ import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from tondo.features.algebra.view import micros, typed_columns
+from tondo.features.algebra.view import in_time, micros, typed_columns
 from tondo.features.offline.events import EventFile, grouped, read_files
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import OFFSET, Lake
 from tondo.features.sources import Source
 
 Ints = npt.NDArray[np.int64]
+Mask = npt.NDArray[np.bool_]
+Filter = Callable[[pa.Table], pa.Table]
 _READ_ROWS = 500_000
 """The number of rows to read at once; a single file may have more."""
 
@@ -30,44 +36,87 @@ _READ_ROWS = 500_000
 class KnownRows:
     """Compares new rows with a source's table; created by ``known_rows``.
 
-    ``count`` is the number of rows passed to ``fresh`` that the table already had.
+    ``count`` is the number of rows passed to ``split`` that the table already had. With ``again``,
+    such rows are added all the same, and not counted.
     """
 
-    def __init__(self, table: _Table) -> None:
+    def __init__(self, table: _Table, again: bool = False) -> None:
         source = table.source
         self.count = 0
-        self._drops = source.event_id is not None
+        self._table, self._source, self._again = table, source, again
         self._times = _SeenRows(table, [source.event_time], halves=1)
-        # A row from a file and one from the stream differ in when they became available. Of one
-        # event, both are kept, because the earlier one counts. Otherwise they count twice.
-        columns = source.columns if self._drops else source.given_columns
-        self._rows = _SeenRows(table, list(columns), halves=2)
+        # A row from a file and one from the stream differ in when they became available. Without
+        # an id they count twice all the same.
+        self._rows = _SeenRows(
+            table, [*(source.columns if source.event_id else source.given_columns)]
+        )
+        is_own = source.available_at != source.event_time
+        content = [name for name in source.columns if not (is_own and name == source.available_at)]
+        self._contents = _SeenRows(table, content)
+        self._loaded_ids = _SeenIds(
+            table, lambda rows: rows.filter(rows[OFFSET].is_null()) if table.is_streamed else rows
+        )
+        self._streamed_ids = _SeenIds(table, lambda rows: rows.filter(rows[OFFSET].is_valid()))
 
     def fresh(self, rows: pa.Table) -> pa.Table:
-        """Returns the rows that should be added.
+        """Returns the rows that should be added."""
+        return self.split(rows)[0]
 
-        Without an ``event_id``, equal rows are separate events: they are counted but returned. With
-        one, rows that the table has with equal values in all columns are removed.
+    def split(self, rows: pa.Table) -> tuple[pa.Table, pa.Table]:
+        """The rows to add, and those that contradict a stored row with the same event id.
+
+        Without an ``event_id``, equal rows are separate events: they are counted but added. With
+        one, the stored row stays the one that counts, whatever the times and values of a new one.
         """
-        repeated = self._times.places(rows)
-        repeated = repeated[self._rows.places(rows.take(pa.array(repeated)))]
-        self.count += len(repeated)
-        if not (self._drops and len(repeated)):
-            return rows
-        fresh = np.ones(rows.num_rows, dtype=bool)
-        fresh[repeated] = False
-        return rows.filter(pa.array(fresh))
+        if self._source.event_id is None:
+            self.count += 0 if self._again else int(self._equal(self._rows, rows).sum())
+            return rows, rows.slice(0, 0)
+        is_equal, is_loaded = self._equal(self._rows, rows), self._loaded_ids.has(rows)
+        is_taken = (
+            is_loaded | self._streamed_ids.has(rows) if self._table.is_streamed else is_loaded
+        )
+        rivals = np.flatnonzero(is_taken & ~is_equal)
+        differs = np.zeros(rows.num_rows, dtype=bool)
+        differs[rivals] = ~self._equal(self._contents, rows.take(pa.array(rivals)))
+        # A file may tell that a streamed event was known earlier, so that copy is added.
+        is_known = (is_loaded & ~is_equal & ~differs) | (is_equal & (not self._again))
+        self.count += int(is_known.sum())
+        dropped = is_known | differs
+        if not dropped.any():
+            return rows, rows.slice(0, 0)
+        return rows.filter(pa.array(~dropped)), rows.filter(pa.array(differs))
+
+    def ids_outside(self, first: int, end: int) -> Callable[[pa.Table], Mask]:
+        """A test for rows whose id is stored with an event time outside ``[first, end)``."""
+
+        def outside(rows: pa.Table) -> pa.Table:
+            times = micros(rows.column(self._source.event_time))
+            return rows.filter(pa.array((times < first) | (times >= end)))
+
+        return _SeenIds(self._table, outside).has
+
+    def _equal(self, seen: _SeenRows, rows: pa.Table) -> Mask:
+        places = self._times.places(rows)
+        is_equal = np.zeros(rows.num_rows, dtype=bool)
+        is_equal[places[seen.places(rows.take(pa.array(places)))]] = True
+        return is_equal
+
+
+def complete(rows: pa.Table, columns: Sequence[str]) -> Mask:
+    """Whether each row has values in all these columns."""
+    masks = [rows.column(name).is_valid().to_numpy() for name in columns]
+    return np.asarray(np.logical_and.reduce(masks), dtype=bool)
 
 
 @contextmanager
-def known_rows(lake: Lake, source: Source) -> Iterator[KnownRows]:
+def known_rows(lake: Lake, source: Source, again: bool = False) -> Iterator[KnownRows]:
     """Compares rows with the current snapshot of a source's table, which is kept meanwhile."""
     snapshot = lake.describe(source.table).snapshot or 0
     with lake.reading(source.table, snapshot):
-        yield KnownRows(_table(lake, source, snapshot))
+        yield KnownRows(_table(lake, source, snapshot), again)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class _Table:
     """A snapshot of a source's table, with the range of event times of each data file.
 
@@ -81,16 +130,52 @@ class _Table:
     least: Ints
     most: Ints
 
-    def covering(self, times: Ints) -> Ints:
-        """The numbers of the files whose range contains one of the times."""
-        if not len(times):
-            return np.zeros(0, dtype=np.int64)
-        near = np.flatnonzero((self.least <= times.max()) & (self.most >= times.min()))
-        if not len(near):
-            return near
-        ordered = np.sort(times)
-        first = np.searchsorted(ordered, self.least[near])
-        return near[first < np.searchsorted(ordered, self.most[near], side="right")]
+    @property
+    def is_streamed(self) -> bool:
+        """Whether rows may have come from a stream."""
+        return self.source.stream is not None
+
+    def at_times_of(self, rows: pa.Table) -> Ints:
+        """The numbers of the files whose range contains the event time of one of the rows."""
+        return _covering(self.least, self.most, micros(rows.column(self.source.event_time)))
+
+    def with_ids_of(self, rows: pa.Table) -> Ints:
+        """The numbers of the files that may have the event id of one of the rows."""
+        if self.source.event_time in self.source.id_columns:
+            return self.at_times_of(rows)
+        files = np.arange(len(self.least))
+        for name, (least, most) in self._id_ranges.items():
+            values = rows.column(name).drop_null()
+            if pa.types.is_string(values.type):
+                ends = pc.min_max(values.cast(pa.binary())).as_py()
+                if ends["min"] is None:
+                    return files[:0]
+                overlaps = [
+                    low is None or high is None or (low <= ends["max"] and ends["min"] <= high)
+                    for low, high in zip(least, most, strict=True)
+                ]
+                near = np.flatnonzero(overlaps)
+            else:
+                near = _covering(least, most, values.cast(pa.int64()).to_numpy())
+            files = np.intersect1d(files, near)
+        return files
+
+    @cached_property
+    def _id_ranges(self) -> dict[str, tuple[Any, Any]]:
+        """The lower and upper bounds of each id column, by file."""
+        lake: Any = self.lake
+        ranges = {}
+        for name in self.source.id_columns if self.files else ():
+            dtype = self.source.columns[name]
+            if dtype != "bool":
+                read = lake.bounds if dtype == "str" else lake.ranges
+                _, least, most = zip(
+                    *read(self.source.table, name, snapshot=self.snapshot), strict=True
+                )
+                ranges[name] = (
+                    (least, most) if dtype == "str" else (np.array(least), np.array(most))
+                )
+        return ranges
 
     def read(self, files: Sequence[int], columns: Sequence[str]) -> Iterator[pa.Table]:
         """The rows of some files, in pieces of bounded size."""
@@ -99,6 +184,18 @@ class _Table:
             return
         for group in grouped([self.files[number] for number in files], _READ_ROWS):
             yield read_files(group, self.source, columns)
+
+
+def _covering(least: Ints, most: Ints, values: Ints) -> Ints:
+    """The numbers of the ranges that contain one of the values."""
+    if not len(values):
+        return np.zeros(0, dtype=np.int64)
+    near = np.flatnonzero((least <= values.max()) & (most >= values.min()))
+    if not len(near):
+        return near
+    ordered = np.sort(values)
+    first = np.searchsorted(ordered, least[near])
+    return near[first < np.searchsorted(ordered, most[near], side="right")]
 
 
 def _table(lake: Lake, source: Source, snapshot: int) -> _Table:
@@ -119,7 +216,7 @@ class _SeenRows:
     a collision only costs time.
     """
 
-    def __init__(self, table: _Table, columns: Sequence[str], halves: int) -> None:
+    def __init__(self, table: _Table, columns: Sequence[str], halves: int = 2) -> None:
         self._table = table
         self._columns = columns
         self._read: set[int] = set()
@@ -128,7 +225,7 @@ class _SeenRows:
 
     def places(self, rows: pa.Table) -> Ints:
         """The positions of the rows whose columns match a row of the table."""
-        files = self._table.covering(micros(rows.column(self._table.source.event_time)))
+        files = self._files_for(rows)
         if not len(files):
             return files
         self._add([file for file in files.tolist() if file not in self._read])
@@ -137,14 +234,42 @@ class _SeenRows:
             places = places[half.has(numbers[places])]
         return places
 
+    def _files_for(self, rows: pa.Table) -> Ints:
+        return self._table.at_times_of(rows)
+
+    def _stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
+        return self._table.read(files, self._columns)
+
     def _add(self, files: Sequence[int]) -> None:
-        for rows in self._table.read(files, self._columns):
+        for rows in self._stored(files) if files else ():
             for half, numbers in zip(self._halves, self._digests(rows), strict=False):
                 half.add(numbers)
         self._read.update(files)
 
     def _digests(self, rows: pa.Table) -> Words:
         return row_digests([*typed_columns(rows, self._table.source, self._columns).values()])
+
+
+class _SeenIds(_SeenRows):
+    """The event ids of the stored rows that are not late and that a filter keeps."""
+
+    def __init__(self, table: _Table, keep: Filter) -> None:
+        super().__init__(table, table.source.id_columns)
+        self._keep = keep
+
+    def has(self, rows: pa.Table) -> Mask:
+        """Whether the id of each row is among them; an id with a null never is."""
+        is_known = np.zeros(rows.num_rows, dtype=bool)
+        is_known[self.places(rows)] = True
+        return is_known & complete(rows, self._columns)
+
+    def _files_for(self, rows: pa.Table) -> Ints:
+        return self._table.with_ids_of(rows)
+
+    def _stored(self, files: Sequence[int]) -> Iterator[pa.Table]:
+        source = self._table.source
+        columns = dict.fromkeys([*self._columns, source.event_time, source.available_at, OFFSET])
+        return (self._keep(in_time(rows, source)) for rows in self._table.read(files, [*columns]))
 
 
 Numbers = npt.NDArray[np.uint64]

@@ -116,9 +116,8 @@ def stage_piece(place: LakePlace, unused: Screen, again: bool, piece: Piece) -> 
     """
     lake, screen, source = IcebergLake(place), deepcopy(unused), unused.source
     file = TypedRows.of(piece.file, source.columns, piece.format)
-    tables = (screen.accept(table, file.file.name) for table in file.tables(piece.row_groups))
-    with known_rows(lake, source) as known:
-        new = tables if again else map(known.fresh, tables)
+    with known_rows(lake, source, again) as known:
+        new = (screen.accept(t, file.file.name, known) for t in file.tables(piece.row_groups))
         rows = lake.stage(source.table, new, piece.rows_id)
     letters = None
     if screen.dead:

@@ -12,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
+from tondo.features.algebra.fact_rows import whole_facts
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra, counting
 from tondo.features.batch.shares import shares
@@ -46,7 +47,7 @@ def tail_cells(
     """A cell for every entity with events, in the order of the keys."""
     # Events of one entity that follow each other are aggregated at once, and its state, which is
     # much larger than the cell, is needed only for so long.
-    events = events.sort_by([(key, "ascending") for key in view.entity.keys])
+    events = whole_facts(events, view).sort_by([(key, "ascending") for key in view.entity.keys])
     algebra = ViewAlgebra(view)
     states: dict[bytes, EntityState] = {}
     cells: list[Cell] = []

@@ -68,7 +68,7 @@ def overlaps(draw: st.DrawFn) -> tuple[list[list[Row]], list[list[Row]]]:
 def test_known_rows_are_those_with_equal_values(
     kind: str, given: tuple[list[list[Row]], list[list[Row]]], event_id: str | None
 ) -> None:
-    """With an event id exactly the rows that the table lacks are fresh; without one, all are."""
+    """With an event id, fresh rows are those whose values and id are new; without one, all are."""
     held, pieces = given
     made = source(event_id)
     with tempfile.TemporaryDirectory() as folder:
@@ -77,11 +77,12 @@ def test_known_rows_are_those_with_equal_values(
         for rows in held:
             lake.append(made.table, events_table(made, rows))
         there = {values(row) for rows in held for row in rows}
-        repeated = 0
+        repeated, ids = 0, {row["id"] for rows in held for row in rows} - {None}
         with known_rows(lake, made) as known:
             for rows in pieces:
                 new = [row for row in rows if values(row) not in there]
                 repeated += len(rows) - len(new)
+                new = [row for row in new if row["id"] not in ids]
                 fresh = known.fresh(events_table(made, rows)).to_pylist()
                 wanted = events_table(made, new if event_id else rows).to_pylist()
                 assert [*map(values, fresh)] == [*map(values, wanted)]

@@ -12,7 +12,7 @@ from tondo.features import Source
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.known_rows import known_rows
-from tondo.features.offline.lake import source_table
+from tondo.features.offline.lake import OFFSET, source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.sources import APPENDED
 from tondo.features.view_test import events_table
@@ -31,17 +31,17 @@ def of_day(day: int, *orders: str) -> Any:
 
 
 def test_only_files_of_the_same_time_are_read(tmp_path: Path) -> None:
-    """Rows of the second day are compared although the files of all other days are gone."""
+    """Rows of the second day are compared although the files with other times and ids are gone."""
     lake = IcebergLake(tmp_path)
     lake.create(source_table(SOURCE))
     for day in range(4):
-        lake.append(SOURCE.table, of_day(day, "a", "b"))
+        lake.append(SOURCE.table, of_day(day, f"{day}a", f"{day}b"))
     for file, least, _ in lake.ranges(SOURCE.table, "at"):
         if least != DAY:
             Path(file.path).unlink()
     with known_rows(lake, SOURCE) as known:
-        assert known.fresh(of_day(4, "a")).num_rows == 1
-        assert known.fresh(of_day(1, "a", "c")).column("order").to_pylist() == ["c"]
+        assert known.fresh(of_day(4, "4a")).num_rows == 1
+        assert known.fresh(of_day(1, "1a", "1c")).column("order").to_pylist() == ["1c"]
         assert known.count == 1
 
 
@@ -57,7 +57,8 @@ def test_a_streamed_row_in_a_file(event_id: str | None, count: int) -> None:
     lake.create(source_table(source))
     row = events_table(source, [{"order": "a", "price": 1.5, "at": 0}])
     appended = pa.array([7]).cast(pa.timestamp("us", "UTC"))
-    lake.append(source.table, row.set_column(3, APPENDED, appended))
+    streamed = row.set_column(3, APPENDED, appended).append_column(OFFSET, pa.array([0]))
+    lake.append(source.table, streamed)
     with known_rows(lake, source) as known:
         assert known.fresh(row).num_rows == 1
         assert known.count == count

@@ -374,6 +374,33 @@ class IcebergLake:
         field = self._table(name).schema().find_field(column).field_id
         return [(file, *_range(file.data, field)) for file in self.files(name, snapshot=snapshot)]
 
+    def bounds(
+        self, name: str, column: str, *, snapshot: int | None = None
+    ) -> list[tuple[LakeFile, bytes | None, bytes | None]]:
+        """Every data file with the bounds of a column of texts, in UTF-8; None if unknown."""
+        field = self._table(name).schema().find_field(column).field_id
+        return [(file, *_bounds(file.data, field)) for file in self.files(name, snapshot=snapshot)]
+
+    def fill_counts(self, name: str, columns: Sequence[str]) -> dict[str, tuple[int, int]]:
+        """For each column, the rows in files that predate it, and in files without a value in it.
+
+        The second number includes the first. Only the statistics of the files are read.
+        """
+        fields = {field.name: field for field in self._table(name).schema().fields}
+        files = [file.data for file in self.files(name)]
+        counts = {}
+        for column in columns:
+            field = fields.get(column)
+            # Statistics are kept for the elements of a list, not for the list.
+            leaf = field and getattr(field.field_type, "element_id", field.field_id)
+            older = empty = 0
+            for file in (each for each in files if each.value_counts):
+                values = file.value_counts.get(leaf)
+                older += file.record_count * (values is None)
+                empty += file.record_count * (values in (None, file.null_value_counts.get(leaf)))
+            counts[column] = older, empty
+        return counts
+
     def spans(self, name: str, column: str) -> list[Span]:
         """The spans of a column, from the statistics of the data files."""
         return [Span(file.rows, *span) for file, *span in self.ranges(name, column)]
@@ -464,8 +491,12 @@ def _lake_file(name: str, snapshot: int, data: DataFile) -> LakeFile:
     return LakeFile(name, snapshot, bucket, data.record_count, data)
 
 
+def _bounds(data: DataFile, field: int) -> tuple[bytes | None, bytes | None]:
+    return (data.lower_bounds or {}).get(field), (data.upper_bounds or {}).get(field)
+
+
 def _range(data: DataFile, field: int) -> tuple[int, int]:
-    least, most = (data.lower_bounds or {}).get(field), (data.upper_bounds or {}).get(field)
+    least, most = _bounds(data, field)
     if least is None or most is None:  # other engines may leave them out
         return -(1 << 63), (1 << 63) - 1
     return int.from_bytes(least, "little", signed=True), int.from_bytes(most, "little", signed=True)

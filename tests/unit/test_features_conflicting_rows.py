@@ -1,0 +1,133 @@
+"""Generated loads whose rows share ids or keys, against a dictionary that keeps one row of each."""
+
+from __future__ import annotations
+
+import random
+from collections import defaultdict
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from tondo.features import Entity, FeatureView, Source, col, count, last
+from tondo.features import sum as total
+from tondo.features.durations import DAY
+from tondo.features.library import Library
+from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.offline.ingest import ingest
+from tondo.features.offline.join import join_local
+from tondo.features.offline.load_review import added_rows, conflicts_in
+from tondo.features.online.materialize import materialize
+from tondo.features.online.memory import MemoryStore
+from tondo.features.online.reader import FeatureReader
+from tondo.features.plan import resolve
+from tondo.features.testing import ManualClock
+from tondo.training.canvas import CanvasModel, RandomSplit, Spine
+from tondo.training.spine import LABEL, read_spine
+
+Row = dict[str, Any]
+TIME, NOW = pa.timestamp("us", tz="UTC"), 100 * DAY
+PEOPLE = ["ann", "bob", "cy"]
+PERSON = Entity("person", key="who")
+SEEDS = [
+    *range(2),
+    *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(2, 10)),
+    *(pytest.param(seed, marks=pytest.mark.release) for seed in range(10, 60)),
+]
+
+
+def load(lake: IcebergLake, source: Source, rows: list[Row], now: int, again: bool = False) -> Any:
+    """Ingests rows from a new file."""
+    types = {"str": pa.string(), "int": pa.int64(), "time": TIME}
+    schema = pa.schema([(name, types[kind]) for name, kind in source.given_columns.items()])
+    file = lake.root / f"{now}.parquet"
+    pq.write_table(pa.Table.from_pylist(rows, schema), file)
+    return ingest(lake, source, [file], clock=ManualClock(now), again=again)
+
+
+def assert_engines_give(expected: list[list[Any]], view: FeatureView, lake: IcebergLake) -> None:
+    """The join in memory, the staged join and the online store have these values, by person."""
+    plan = resolve(Library.from_definitions([view]), f"{view.name}:*")
+    spine = pa.table({"who": PEOPLE, "event_time": pa.array([2 * NOW] * len(PEOPLE), TIME)})
+    for is_staged in (False, True):
+        join_local(plan, lake, spine, lake.root / "out.parquet", always_staged=is_staged)
+        joined = pq.read_table(lake.root / "out.parquet").drop_columns(spine.column_names)
+        assert [list(row.values()) for row in joined.to_pylist()] == expected
+    store = MemoryStore()
+    materialize(view, lake, store, 2 * NOW, now=2 * NOW)
+    served = FeatureReader(plan, store, cache_us=0, clock=ManualClock(2 * NOW)).read(
+        [{"who": who} for who in PEOPLE], [2 * NOW] * len(PEOPLE)
+    )
+    assert [list(each.values) for each in served] == expected
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_first_load_of_an_id_decides(tmp_path: Path, seed: int) -> None:
+    """In features and labels alike; every row that differs is reported."""
+    draw, lake = random.Random(seed), IcebergLake(tmp_path)
+    kind = draw.choice(["int", "str"])
+    names = draw.choice([("id",), ("id",), ("id", "who")])
+    schema = {"id": kind, "who": "str", "a": "int", "b": "int", "at": "time"}
+    source = Source("s", table="lake.s", event_time="at", event_id=names, schema=schema,
+                    bucket_by=draw.choice([None, "who"]))  # fmt: skip
+    winners: dict[Any, Row] = {}
+    stored: list[Row] = []
+    for number in range(4):
+        rows = draw.sample(stored, min(2, len(stored)))
+        for _ in range(12):
+            id = draw.randrange(5 * number, 5 * number + 12)
+            values = {"who": draw.choice(PEOPLE), "a": draw.randrange(3), "b": draw.randrange(3)}
+            text = f"{'é' * 14}{id:04}"  # longer than the bounds that Iceberg keeps
+            rows.append({"id": id if kind == "int" else text, **values, "at": draw.randrange(2)})
+        by_id = defaultdict(list)
+        for row in rows:
+            by_id[tuple(row[name] for name in names)].append(row)
+        new = {id: rivals for id, rivals in by_id.items() if id not in winners}
+        differing = [r for id in by_id.keys() - new.keys() for r in by_id[id] if r not in stored]
+        report = load(lake, source, rows, NOW + number, again=draw.random() < 0.3)
+        assert report.conflicting == len(differing)
+        if number == 0:
+            found = conflicts_in(added_rows(lake, "lake.s", None, report.snapshot), source, names)
+            assert found.ids == sum(any(r != rivals[0] for r in rivals) for rivals in new.values())
+        for id, rivals in new.items():
+            winners[id] = min(rivals, key=lambda r: (r["at"], r["a"], r["b"], r["who"]))
+            stored += rivals
+    features = {"n": count(), "a": total(col("a")), "ab": total(col("a") * col("b"))}
+    own = [[row for row in winners.values() if row["who"] == who] for who in PEOPLE]
+    expected = [
+        [len(rows), sum(r["a"] for r in rows), sum(r["a"] * r["b"] for r in rows)]
+        if rows
+        else [0, None, None]
+        for rows in own
+    ]
+    view = FeatureView("v", entity=PERSON, source=source, features=features)
+    assert_engines_give(expected, view, lake)
+    spine = Spine(table="lake.s", time="at", label="a")
+    model = CanvasModel("p.m", "v", spine, RandomSplit(by="who"), answer="value")
+    table = LakeEvents(lake, "lake.s")
+    labels = read_spine(model, table, table.latest(), (), [source])[LABEL].to_pylist()
+    assert sorted(labels) == sorted(row["a"] for row in winners.values())
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_facts_of_one_load_are_never_mixed(tmp_path: Path, seed: int) -> None:
+    """One whole row wins, even by a column that the view does not read."""
+    draw, lake = random.Random(seed), IcebergLake(tmp_path)
+    source = Source("s", table="lake.s", schema={"who": str, "a": int, "b": int, "c": int})
+    known: dict[str, Row] = {who: {"b": None, "c": None} for who in PEOPLE}
+    for number in range(2):
+        rows = [
+            {"who": draw.choice(PEOPLE), **{n: draw.choice([None, 0, 1, 2]) for n in "abc"}}
+            for _ in range(8)
+        ]
+        load(lake, source, rows, NOW + number)
+        for who in {row["who"] for row in rows}:
+            rivals = (row for row in rows if row["who"] == who)
+            row = max(rivals, key=lambda r: [-1 if r[n] is None else r[n] for n in "abc"])
+            known[who] |= {name: row[name] for name in "bc" if row[name] is not None}
+    features = {name: last(col(name)) for name in "bc"}
+    view = FeatureView("v", entity=PERSON, source=source, features=features)
+    assert_engines_give([[known[who][name] for name in "bc"] for who in PEOPLE], view, lake)
