@@ -21,8 +21,10 @@ from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.table_owners import check_new_tables
-from tondo.app.projects.loading import check_against_tables, load_path, unique
+from tondo.app.projects.history_notes import with_history_notes
+from tondo.app.projects.loading import check_against_tables, load_path, load_paths
 from tondo.app.projects.references import unknown_references
+from tondo.app.projects.unmatched_names import unmatched_names
 from tondo.features.library import Library
 from tondo.features.sources import Source
 
@@ -31,7 +33,10 @@ Data = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class PlannedChange:
-    """A planned change of the catalog; ``why`` it is made, if that is known, is recorded."""
+    """A planned change of the catalog; ``why`` it is made, if that is known, is recorded.
+
+    ``left_out`` are the warnings about what the files define but is not applied.
+    """
 
     platform: Platform
     commands: Control
@@ -39,6 +44,7 @@ class PlannedChange:
     resources: Sequence[Resource]
     planned: Data
     why: str = ""
+    left_out: Sequence[str] = ()
 
     @property
     def is_empty(self) -> bool:
@@ -77,12 +83,12 @@ class PlannedChange:
             source = resource.definition
             if isinstance(source, Source) and source.schema is not None:
                 self.platform.widen_table(source)
-        if _is_limited(self.platform):
-            # The control plane's own account names resources that are hidden from this caller.
-            changes = _with_consequences(done["changes"], self.planned["changes"])
-            return {**done, "changes": changes, "warnings": self.planned["warnings"]}
-        warnings = dict.fromkeys([*self.planned["warnings"], *done["warnings"]])
-        return {**done, "warnings": list(warnings)}
+        # The control plane's own account names resources that may be hidden from this caller, and
+        # lacks what the plan found in the lake.
+        changes = _with_consequences(done["changes"], self.planned["changes"])
+        more = () if _is_limited(self.platform) else done["warnings"]
+        warnings = dict.fromkeys([*self.planned["warnings"], *more])
+        return {**done, "changes": changes, "warnings": list(warnings)}
 
     def _renamed(self) -> PlannedChange | None:
         """The same for resources whose names another project has taken meanwhile, if there are any.
@@ -94,27 +100,31 @@ class PlannedChange:
         if {each.address for each in named} == {each.address for each in self.resources}:
             return None
         arguments = {**self.arguments, **apply_arguments(named, self.arguments["whole"])}
-        return replace(_change(self.platform, self.commands, named, arguments), why=self.why)
+        planned = _change(self.platform, self.commands, named, arguments, self.left_out)
+        return replace(planned, why=self.why)
 
 
 @contextmanager
 def change(platform: Platform, paths: Sequence[Path], who: str) -> Iterator[PlannedChange]:
     """Plans to apply the paths, and keeps the control plane open to do so."""
     folders = " ".join(path.resolve().name for path in paths)
-    with (
-        failure_on_record(platform, PLATFORM, "resources", "apply", folders),
-        changing(platform, *load(platform, paths), who) as planned,
-    ):
-        yield planned
+    with failure_on_record(platform, PLATFORM, "resources", "apply", folders):
+        resources, whole, left_out = load(platform, paths)
+        with changing(platform, resources, whole, who, left_out) as planned:
+            yield planned
 
 
 @contextmanager
 def changing(
-    platform: Platform, resources: Sequence[Resource], whole: Sequence[str], who: str
+    platform: Platform,
+    resources: Sequence[Resource],
+    whole: Sequence[str],
+    who: str,
+    left_out: Sequence[str] = (),
 ) -> Iterator[PlannedChange]:
     """The same for resources that were loaded and checked already."""
     with control(platform, who) as commands:
-        yield _change(platform, commands, resources, apply_arguments(resources, whole))
+        yield _change(platform, commands, resources, apply_arguments(resources, whole), left_out)
 
 
 @contextmanager
@@ -133,14 +143,19 @@ def undoing(
 
 
 def _change(
-    platform: Platform, commands: Control, resources: Sequence[Resource], arguments: Data
+    platform: Platform,
+    commands: Control,
+    resources: Sequence[Resource],
+    arguments: Data,
+    left_out: Sequence[str] = (),
 ) -> PlannedChange:
     if _is_limited(platform):  # the control plane does not know what is hidden from the caller
         is_undo = arguments.get("is_undo", False)
         planned, _ = _planned(platform, resources, arguments["whole"], is_undo=is_undo)
     else:
         planned = _with_references(platform, resources, commands.ask("plan", arguments))
-    return PlannedChange(platform, commands, arguments, resources, planned)
+    planned = _with_warnings(planned, left_out)
+    return PlannedChange(platform, commands, arguments, resources, planned, left_out=left_out)
 
 
 def _is_limited(platform: Platform) -> bool:
@@ -155,20 +170,36 @@ def _with_consequences(changes: Sequence[Data], planned: Sequence[Data]) -> list
 
 
 def _with_references(platform: Platform, resources: Sequence[Resource], planned: Data) -> Data:
-    warnings = [*planned["warnings"], *unknown_references(platform, resources)]
-    return {**planned, "warnings": warnings}
+    """The plan with what the control plane does not know: unknown names, and missing history."""
+    names = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
+    return _with_warnings(with_history_notes(platform, resources, planned), names)
 
 
-def plan_resources(platform: Platform, resources: Sequence[Resource], whole: Sequence[str]) -> Data:
+def _with_warnings(planned: Data, warnings: Sequence[str]) -> Data:
+    return {**planned, "warnings": [*planned["warnings"], *warnings]}
+
+
+def plan_resources(
+    platform: Platform,
+    resources: Sequence[Resource],
+    whole: Sequence[str],
+    left_out: Sequence[str] = (),
+) -> Data:
     """What applying resources would change, for which ``whole`` lists the complete projects."""
-    return _planned(platform, resources, whole)[0]
+    return _with_warnings(_planned(platform, resources, whole)[0], left_out)
 
 
-def diff_resources(platform: Platform, resources: Sequence[Resource], whole: Sequence[str]) -> Data:
+def diff_resources(
+    platform: Platform,
+    resources: Sequence[Resource],
+    whole: Sequence[str],
+    left_out: Sequence[str] = (),
+) -> Data:
     """The same field by field."""
     planned, before = _planned(platform, resources, whole)
     changes = changed_fields(planned["changes"], before, resources)
-    return {"changes": changes, "warnings": planned["warnings"], "position": planned["position"]}
+    warnings = [*planned["warnings"], *left_out]
+    return {"changes": changes, "warnings": warnings, "position": planned["position"]}
 
 
 def _planned(
@@ -188,15 +219,13 @@ def _planned(
     return _with_references(platform, resources, data), current
 
 
-def load(platform: Platform, paths: Sequence[Path]) -> tuple[list[Resource], list[str]]:
-    """The resources of the paths, checked against the tables, and the projects loaded whole."""
-    earlier = platform.known_views()
-    loaded = [load_path(path, earlier) for path in paths]
-    resources = unique(each for part in loaded for each in part.resources)
+def load(platform: Platform, paths: Sequence[Path]) -> tuple[list[Resource], list[str], list[str]]:
+    """The result of ``load_paths``, with the resources named and checked against the tables."""
+    resources, whole, left_out = load_paths(paths, platform.known_views())
     with platform.catalog() as catalog:
         resources = with_own_names(resources, catalog.resources())
     check(platform, resources)
-    return resources, [each.project for each in loaded if each.whole]
+    return resources, whole, left_out
 
 
 def own_library(platform: Platform, path: Path) -> Library:

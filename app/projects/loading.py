@@ -5,13 +5,14 @@ A project's Python code runs in the client or in its own job. Servers get only d
 
 from __future__ import annotations
 
+import builtins
 import hashlib
 import importlib.util
 import inspect
 import re
 import sys
 import traceback
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -23,12 +24,19 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.resources import Resource, make, of_definition, read_yaml
 from tondo.app.errors import BadInput, DefinitionError, NotFound, TondoError
+from tondo.app.projects import unapplied
 from tondo.app.projects.source_lines import YAML, placed_at, places_of
+from tondo.app.projects.unapplied import BIND_DEFINITION, FAMILY, MOVE_MODEL, Unapplied
 from tondo.features.definitions import Entity, FeatureService, FeatureView, RequestView, Source
 from tondo.features.extras import install_hint
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
-from tondo.features.project_folders import DEFINITIONS_FILE, PROJECT_FILE, import_folders
+from tondo.features.project_folders import (
+    DEFINITIONS_FILE,
+    PROJECT_FILE,
+    PROJECT_FILES,
+    import_folders,
+)
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
@@ -40,11 +48,38 @@ _CALL = re.compile(r"([\w.]+)\(\) (?:got|missing|takes) ")
 
 @dataclass(frozen=True, slots=True)
 class Loaded:
-    """The resources of a path; ``whole`` if they are all that the project should have."""
+    """The resources of a path; ``whole`` if they are all that the project should have.
+
+    ``others`` is what else its files seem to define, which another path may supply.
+    """
 
     project: str
     resources: tuple[Resource, ...]
     whole: bool
+    others: tuple[Unapplied, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+def load_paths(
+    paths: Sequence[Path], earlier: Sequence[FeatureView] = ()
+) -> tuple[list[Resource], list[str], list[str]]:
+    """The resources of paths, the projects that were loaded whole, and what was left out.
+
+    Raises the errors of ``load_path``, and BadInput if the files define nothing to apply.
+    """
+    loaded = [load_path(path, earlier) for path in paths]
+    resources = unique(each for part in loaded for each in part.resources)
+    others = (each for part in loaded for each in part.others)
+    warnings = unapplied.warnings_about(others, {each.address for each in resources})
+    empty = [str(path) for path, part in zip(paths, loaded, strict=True) if not part.resources]
+    if paths and not resources:
+        raise BadInput(
+            f"there is no definition, model or resource to apply in {', '.join(empty)}",
+            " ".join(warnings) or "Pass the project's directory.",
+        )
+    warnings += [f"{path} has no definition, model or resource to apply" for path in empty]
+    warnings += [line for part in loaded for line in part.warnings]
+    return resources, [each.project for each in loaded if each.whole], warnings
 
 
 def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> Loaded:
@@ -58,7 +93,7 @@ def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> Loaded:
     if not path.exists():
         raise NotFound(f"{path} does not exist", "Pass a project directory or a file of one.")
     if path.suffix.lower() == ".py":
-        return _load_file(path.resolve(), _definitions(path.resolve(), earlier))
+        return _load_python(path.resolve(), earlier)
     if path.suffix.lower() in YAML:
         return _load_file(path.resolve(), _read_yaml(path.resolve()))
     raise BadInput(f"{path} is neither Python nor YAML", "Pass a directory, a .py or a .yaml file.")
@@ -72,14 +107,18 @@ def load_library(path: Path, earlier: Sequence[FeatureView] = ()) -> Library:
     file = _find(path, DEFINITIONS_FILE) if path.is_dir() else path
     if file is None or not file.exists():
         raise NotFound(f"{path} has no {DEFINITIONS_FILE}", "Pass a project directory.")
-    return _library(file.resolve(), earlier)
+    return _library(file.resolve(), _run(file.resolve()), earlier)
 
 
 def load_model(path: Path) -> CanvasModel:
     """The ``MODEL`` of a model's Python file."""
+    return _model_in(_run(path.resolve()), path)
+
+
+def _model_in(module: ModuleType, path: Path) -> CanvasModel:
     from tondo.training.canvas import CanvasModel
 
-    model = getattr(_run(path.resolve()), "MODEL", None)
+    model = getattr(module, "MODEL", None)
     if not isinstance(model, CanvasModel):
         raise DefinitionError(f"{path} has no MODEL", "Write MODEL = CanvasModel(…).")
     return model
@@ -108,9 +147,13 @@ def find_model(family: str, directories: Iterable[Path]) -> Path:
 def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
     files = sorted(path for path in directory.iterdir() if path.suffix.lower() in YAML)
     resources = [resource for file in files for resource in _read_yaml(file)]
+    modules = {}
     if file := _find(directory, DEFINITIONS_FILE):
-        resources += _definitions(file, earlier)
-    resources += [_family(path) for path in model_files(directory)]
+        modules[file] = _run(file)
+        resources += _definitions(file, modules[file], earlier)
+    for file in model_files(directory):
+        modules[file] = _run(file)
+        resources.append(_family(file, modules[file]))
     if not resources:
         raise NotFound(
             f"{directory} is not a project", f"Add a {DEFINITIONS_FILE} or a {PROJECT_FILE}."
@@ -122,11 +165,69 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
         replace(r, project=name, origin=str(directory) if r.kind == "Project" else r.origin)
         for r in resources
     ]
-    return Loaded(name, tuple(unique(placed)), whole=True)
+    others = [*unapplied.in_directory(directory, modules)]
+    for file, module in modules.items():
+        if file.parent == directory:
+            others += _nested_definitions(file, module)
+        others += _other_models(file, module)
+    warnings = tuple(line for file in modules for line in unapplied.overwritten(file))
+    return Loaded(name, tuple(unique(placed)), True, _without_repeats(others), warnings)
+
+
+def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
+    module = _run(file)
+    resources = _definitions(file, module, earlier)
+    if len(file.parents) > 2 and file in model_files(file.parents[2]):
+        resources.append(_family(file, module))
+    others = [
+        *unapplied.in_file(file),
+        *_nested_definitions(file, module),
+        *_other_models(file, module),
+    ]
+    warnings = tuple(unapplied.overwritten(file))
+    return replace(_load_file(file, resources), others=_without_repeats(others), warnings=warnings)
+
+
+def _without_repeats(others: Iterable[Unapplied]) -> tuple[Unapplied, ...]:
+    """Each once. Parsing comes before running, because it knows the line."""
+    first: dict[tuple[str, object], Unapplied] = {}
+    for each in others:
+        first.setdefault((each.kind, each.name or each.file), each)
+    return tuple(first.values())
+
+
+def _nested_definitions(file: Path, module: ModuleType) -> Iterator[Unapplied]:
+    """The definitions that a file holds at any depth, also those with computed names."""
+    for value in _reachable(vars(module).values(), set(), in_modules=True):
+        if isinstance(value, _KINDS):
+            yield Unapplied(file, 0, type(value).__name__, value.name, BIND_DEFINITION)
+
+
+def _other_models(file: Path, module: ModuleType) -> Iterator[Unapplied]:
+    canvas = sys.modules.get("tondo.training.canvas")  # without it, there is no model
+    for value in _reachable(vars(module).values(), set(), in_modules=False) if canvas else ():
+        if canvas and isinstance(value, canvas.CanvasModel):
+            yield Unapplied(file, 0, FAMILY, value.family, MOVE_MODEL)
+
+
+def _reachable(values: Collection[Any], seen: set[int], *, in_modules: bool) -> Iterator[Any]:
+    """The values, with those in their containers and in the modules of the project."""
+    for value in list(values):
+        inner = value.values() if isinstance(value, dict) else value
+        if isinstance(value, ModuleType):
+            # Only the project's own modules are removed from sys.modules after loading.
+            is_own = in_modules and sys.modules.get(value.__name__) is not value
+            inner = vars(value).values() if is_own else ()
+        elif not isinstance(value, dict | list | tuple | set | frozenset):
+            yield value
+            continue
+        if id(value) not in seen and value is not vars(builtins):
+            seen.add(id(value))
+            yield from _reachable(inner, seen, in_modules=in_modules)
 
 
 def _load_file(file: Path, resources: Sequence[Resource]) -> Loaded:
-    files = (_find(folder, PROJECT_FILE, "project.yml") for folder in file.parents)
+    files = (_find(folder, *PROJECT_FILES) for folder in file.parents)
     about = next(filter(None, files), None)
     name = _project_name(_read_yaml(about), about.parent) if about else ""
     placed = [replace(resource, project=resource.project or name) for resource in resources]
@@ -140,11 +241,6 @@ def _find(directory: Path, *names: str) -> Path | None:
     except OSError:
         return None  # users may have no access to a folder above the project
     return next((files[name] for name in names if name in files), None)
-
-
-def _placed(resource: Resource, project: str, directory: Path) -> Resource:
-    origin = str(directory) if resource.kind == "Project" else resource.origin
-    return replace(resource, project=project, origin=origin)
 
 
 def _project_name(resources: Iterable[Resource], directory: Path) -> str:
@@ -166,16 +262,16 @@ def _read_yaml(file: Path) -> list[Resource]:
     return read_yaml(text, str(file))
 
 
-def _definitions(file: Path, earlier: Sequence[FeatureView]) -> list[Resource]:
-    library = _library(file, earlier)
+def _definitions(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> list[Resource]:
+    library = _library(file, module, earlier)
     return [of_definition(definition, str(file)) for definition in library.definitions()]
 
 
-def _library(file: Path, earlier: Sequence[FeatureView]) -> Library:
+def _library(file: Path, module: ModuleType, earlier: Sequence[FeatureView]) -> Library:
     """The checked definitions of a file; errors name the line."""
     library = Library()
     library.remember(*earlier)
-    for definition in _defined_in(file):
+    for definition in _defined_in(module):
         with placed_at(file, definition):
             library.add(definition)
     library.check(partial(placed_at, file))
@@ -204,20 +300,20 @@ def check_against_tables(
                 fill(library)
 
 
-def _defined_in(file: Path) -> list[Any]:
+def _defined_in(module: ModuleType) -> list[Any]:
     """The definitions in the variables of a file, and in their lists and dicts."""
     definitions: list[Any] = []
-    for value in vars(_run(file)).values():
+    for value in vars(module).values():
         items = value.values() if isinstance(value, dict) else value
         items = items if isinstance(value, dict | list | tuple) else (value,)
         definitions += [v for v in items if isinstance(v, _KINDS) and v not in definitions]
     return definitions
 
 
-def _family(file: Path) -> Resource:
+def _family(file: Path, module: ModuleType) -> Resource:
     from tondo.training.parameters import check_parameters
 
-    model = load_model(file)
+    model = _model_in(module, file)
     with _located(file):
         check_parameters(model)
     spec = {"service": model.service, "metric": model.metric, "owner": model.owner}

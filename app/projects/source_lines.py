@@ -40,7 +40,7 @@ def _last_place(file: Path, is_it: Callable[[ast.AST], bool]) -> str:
     return f"{file}:{max(lines)}" if lines else str(file)
 
 
-def places_of(resource: Resource, *field: str) -> list[str]:
+def places_of(resource: Resource, *field: str | int) -> list[str]:
     """Where the file of a resource defines it, or a field of it: the lines, or else the file."""
     file = Path(resource.origin)
     if resource.definition is not None:

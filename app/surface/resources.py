@@ -84,7 +84,9 @@ def apply(
     """Apply the definitions and resources of projects."""
     with _changing(paths) as change:
         if change.is_empty:
-            show_one(change.planned, output, lambda: "nothing to do: everything is applied already")
+            lines = [f"! {warning}" for warning in change.planned["warnings"]]
+            why = "there are no changes" if lines else "everything is applied already"
+            show_one(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {why}"]))
             show_next()
             return
         if not yes:

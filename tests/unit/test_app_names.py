@@ -147,7 +147,7 @@ def test_the_second_of_two_that_apply_at_once_gets_names_of_its_own(tondo: Tondo
         assert tondo("init", name).code == 0
     platform = open_platform()
     with change(platform, [Path("bob")], "bob") as late:
-        resources, whole = load(platform, [Path("ann")])
+        resources, whole, _ = load(platform, [Path("ann")])
         late.commands.ask("apply", {**apply_arguments(resources, whole), "actor": "ann"})
         done = late.apply()
     named = {each["name"] for each in done["changes"] if each["kind"] == "FeatureView"}

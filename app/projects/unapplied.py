@@ -1,0 +1,242 @@
+"""Finds definitions, models and resources in a project's files that applying it leaves out.
+
+Files are only parsed, never run: a project's folder may have scripts that do anything.
+"""
+
+from __future__ import annotations
+
+import ast
+import os
+import re
+import warnings
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from tondo.app.control.resources import DEFINITIONS
+from tondo.app.control.yaml_places import read_documents
+from tondo.app.errors import BadInput
+from tondo.app.projects.source_lines import YAML
+from tondo.features.naming import short_name
+from tondo.features.project_folders import DEFINITIONS_FILE, is_project
+
+FAMILY = "ModelFamily"
+MOVE_MODEL = "Give each model its own file models/NAME/model.py, and call it MODEL there."
+BIND_DEFINITION = "Assign it to a variable of its own, or put it in a flat list or dict."
+_KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
+_PACKAGES = ("tondo", "features", "training", "definitions")
+_SKIPPED_FOLDERS = ("__pycache__", "node_modules", "site-packages", "tests", "mlruns")
+_RESOURCE = re.compile(r"""apiVersion["']?\s*:\s*["']?tondo/""")
+_LARGEST = 2_000_000
+"""Larger files are data, and are not searched."""
+_MOST = 10
+
+
+@dataclass(frozen=True, slots=True)
+class Unapplied:
+    """Something in a file that is not applied from there; ``name`` is empty if it is computed."""
+
+    file: Path
+    line: int
+    kind: str
+    name: str
+    hint: str
+
+
+def warnings_about(candidates: Iterable[Unapplied], applied: Collection[str]) -> list[str]:
+    """A line for each file with candidates whose address is not among the ``applied`` ones."""
+    groups: dict[tuple[Path, str], dict[str, int]] = {}
+    for each in candidates:
+        address = f"{each.kind}/{each.name}"
+        if address not in applied:
+            names = groups.setdefault((each.file, each.hint), {})
+            names.setdefault(address if each.name else f"its {each.kind}", each.line)
+    lines = []
+    for (file, hint), names in groups.items():
+        line = next(iter(names.values()))
+        place = f"{file}:{line}" if line else str(file)
+        verb = "is" if len(names) == 1 else "are"
+        lines.append(f"{place}: {', '.join(names)} {verb} not applied. {hint}")
+    if len(lines) > _MOST:
+        return [*lines[:_MOST], f"{len(lines) - _MOST:,} more files are not applied"]
+    return lines
+
+
+def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unapplied]:
+    """What the files of a project seem to define; ``executed`` are those that were run."""
+    files = list(_files(directory))
+    trees = {file: _parsed(file) for file in files if file.suffix.lower() == ".py"}
+    factories = {name: kind for tree in trees.values() for name, kind in _factories(tree)}
+    imported = _imported(trees, executed)
+    for file, tree in trees.items():
+        is_main = file in executed and file.parent == directory
+        how = BIND_DEFINITION if is_main else _import(file, directory)
+        for call, kind, name in _definitions(tree, factories):
+            if name or file not in imported:
+                hint = MOVE_MODEL if kind == FAMILY else how
+                yield Unapplied(file, call.lineno, kind, name, hint)
+    for file in files:
+        suffix = file.suffix.lower()
+        if suffix == ".json" or (suffix in YAML and file.parent != directory):
+            yield from _resources(file, directory)
+
+
+def in_file(file: Path) -> Iterator[Unapplied]:
+    """What a Python file that was run seems to define."""
+    for call, kind, name in _definitions(_parsed(file), {}):
+        if name:
+            hint = MOVE_MODEL if kind == FAMILY else BIND_DEFINITION
+            yield Unapplied(file, call.lineno, kind, name, hint)
+
+
+def overwritten(file: Path) -> Iterator[str]:
+    """Warnings for definitions that a later one with the same name replaces in its variable."""
+    tree = _parsed(file)
+    kinds = _constructors(tree)
+    earlier: dict[tuple[str, str, str], ast.Call] = {}
+    for statement in tree.body:
+        if not (isinstance(statement, ast.Assign) and isinstance(statement.value, ast.Call)):
+            continue
+        call, variable = statement.value, ast.unparse(statement.targets[0])
+        kind, name = kinds.get(_callee(call)), _name(call)
+        if kind and name:
+            other = earlier.get((variable, kind, name), call)
+            earlier[variable, kind, name] = call
+            if ast.dump(other) != ast.dump(call):
+                yield (
+                    f"{file}:{other.lineno}: {kind}/{name} is defined again in line {call.lineno}, "
+                    "and only that one is applied. Remove or rename one of them."
+                )
+
+
+def _import(file: Path, directory: Path) -> str:
+    parts = file.relative_to(directory).with_suffix("").parts
+    parts = parts[:-1] if parts[-1] == "__init__" else parts
+    move = f"Only {DEFINITIONS_FILE} in the project's folder is read: move the code there"
+    if not parts or parts == ("definitions",) or not all(part.isidentifier() for part in parts):
+        return f"{move}."
+    # A star import also works if the file imports definitions.py in turn.
+    return f"{move}, or end it with: from {'.'.join(parts)} import *"
+
+
+def _files(directory: Path) -> Iterator[Path]:
+    """The files that belong to the project: not tests, environments or other projects."""
+    for parent, folders, names in os.walk(directory):
+        folders[:] = sorted(name for name in folders if _is_searched(Path(parent, name)))
+        for name in sorted(names):
+            is_test = name.startswith("test_") or name.endswith(("_test.py", "conftest.py"))
+            if not (is_test or name.startswith(".")):
+                yield Path(parent, name)
+
+
+def _is_searched(folder: Path) -> bool:
+    if folder.name.startswith(".") or folder.name in _SKIPPED_FOLDERS:
+        return False
+    is_environment = any(os.path.exists(folder / mark) for mark in ("pyvenv.cfg", "conda-meta"))
+    return not (is_environment or is_project(folder))
+
+
+def _text(file: Path) -> str:
+    try:
+        if not file.is_file() or file.stat().st_size > _LARGEST:
+            return ""
+        return file.read_text(encoding="utf-8-sig", errors="replace")
+    except OSError:
+        return ""
+
+
+def _parsed(file: Path) -> ast.Module:
+    """The syntax tree of a file; empty if it is not valid Python."""
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            return ast.parse(_text(file))
+    except (SyntaxError, ValueError, RecursionError):
+        return ast.Module([], [])
+
+
+def _imports(tree: ast.Module) -> Iterator[str]:
+    """The dotted names of everything that a file imports."""
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            module = getattr(node, "module", None)
+            yield from (f"{module}.{each.name}" if module else each.name for each in node.names)
+
+
+def _imported(trees: Mapping[Path, ast.Module], executed: Collection[Path]) -> set[Path]:
+    """The executed files, and those that they import directly or indirectly."""
+    reached, new = set[Path](), trees.keys() & executed
+    while new:
+        reached |= new
+        names = {part for file in new for name in _imports(trees[file]) for part in name.split(".")}
+        new = {f for f in trees if (f.parent.name if f.stem == "__init__" else f.stem) in names}
+        new -= reached
+    return reached
+
+
+def _constructors(tree: ast.Module) -> dict[str, str]:
+    """The kinds that a file can create, by the names under which it calls their classes."""
+    if not any(name.partition(".")[0] in _PACKAGES for name in _imports(tree)):
+        return {}  # other libraries have classes such as Source too
+    aliases = (node for node in ast.walk(tree) if isinstance(node, ast.alias))
+    return _KINDS | {a.asname: _KINDS[a.name] for a in aliases if a.asname and a.name in _KINDS}
+
+
+def _factories(tree: ast.Module) -> Iterator[tuple[str, str]]:
+    """The functions that return a definition or a model, with its kind."""
+    kinds = _constructors(tree)
+    for function in (node for node in tree.body if isinstance(node, ast.FunctionDef)):
+        for node in ast.walk(function):
+            returned = node.value if isinstance(node, ast.Return) else None
+            if isinstance(returned, ast.Call) and _callee(returned) in kinds:
+                yield function.name, kinds[_callee(returned)]
+
+
+def _definitions(
+    tree: ast.Module, factories: Mapping[str, str]
+) -> Iterator[tuple[ast.Call, str, str]]:
+    """The calls that create something when the file is imported, with its kind and name."""
+    kinds = _constructors(tree)
+    for call in _calls(tree):
+        callee = _callee(call)
+        if callee in kinds:
+            name = _name(call)
+            yield call, kinds[callee], name if kinds[callee] == FAMILY else short_name(name)
+        elif callee in factories:
+            yield call, factories[callee], ""
+        elif callee == "replace" and any(word.arg == "family" for word in call.keywords):
+            yield call, FAMILY, _name(call)
+
+
+def _calls(node: ast.AST) -> Iterator[ast.Call]:
+    """The calls outside of functions and of the block that only scripts run."""
+    for child in ast.iter_child_nodes(node):
+        is_script = isinstance(child, ast.If) and "__name__" in ast.unparse(child.test)
+        if is_script or isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
+            continue
+        if isinstance(child, ast.Call):
+            yield child
+        yield from _calls(child)
+
+
+def _callee(call: ast.Call) -> str:
+    return str(getattr(call.func, "attr", getattr(call.func, "id", "")))
+
+
+def _name(call: ast.Call) -> str:
+    values = [*(w.value for w in call.keywords if w.arg in ("name", "family")), *call.args[:1]]
+    return str(values[0].value) if values and isinstance(values[0], ast.Constant) else ""
+
+
+def _resources(file: Path, directory: Path) -> Iterator[Unapplied]:
+    text = _text(file)
+    if not _RESOURCE.search(text):
+        return
+    hint = f"Only YAML files directly in {directory} are read: move it there, as {file.stem}.yaml."
+    try:
+        documents = read_documents(text, str(file))
+    except BadInput:
+        yield Unapplied(file, 0, "content", "", hint)
+        return
+    for document in (each for each in documents if each.address):
+        kind, _, name = document.address.partition("/")
+        yield Unapplied(file, document.node.start_mark.line + 1, kind, name, hint)

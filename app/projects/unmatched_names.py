@@ -1,0 +1,180 @@
+"""Finds names in the fields and conditions of resources that match nothing."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from functools import cached_property
+
+from tondo.app.control.conditions import evaluate
+from tondo.app.control.definitions import library_of
+from tondo.app.control.policies import deployed_models, plan_of, services_of
+from tondo.app.control.resources import Resource
+from tondo.app.control.selecting import homes_of
+from tondo.app.control.specs import ProjectSpec
+from tondo.app.control.version_facts import example_facts, metrics_in
+from tondo.app.control.visibility import Visibility
+from tondo.app.errors import BadInput, DefinitionError
+from tondo.app.platform.compose import Platform
+from tondo.app.projects.chain_conditions import check_chain
+from tondo.app.projects.source_lines import places_of
+from tondo.features.naming import did_you_mean, short_name
+from tondo.features.sources import Source
+from tondo.training.gallery import read_reference
+from tondo.training.kinds import KINDS
+
+Field = tuple[str | int, ...]
+_CHECKED = ("Chain", "Experiment", "Project", "Quota", "Rule", "Schedule")
+_FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "onnx", "python")
+_METRICS = sorted({metric for kind in KINDS.values() for metric in kind.metrics})
+
+
+def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[str]:
+    """Warnings with the place of each name. Raises DefinitionError for impossible conditions.
+
+    A name that matches nothing is no error: what it names may be added later.
+    """
+    checked = [each for each in resources if each.kind in _CHECKED and _has_names(each)]
+    if not checked:
+        return []
+    with platform.catalog() as catalog, platform.gallery() as gallery:
+        current, trained = catalog.resources(), set(gallery.families())
+    visibility = Visibility(platform.identity, current)
+    after = {each.address: each for each in (*filter(visibility.includes, current), *resources)}
+    tables = platform.tables() if visibility.is_complete else None
+    names = _Names(
+        [*after.values()], trained if visibility.is_complete else (), bool(trained), tables
+    )
+    lines: list[str] = []
+    for resource in checked:
+        if resource.kind == "Chain":
+            lines += check_chain(resource, names.fields)
+        for field, problem in names.problems(resource):
+            place = f"{places_of(resource, 'spec', *field)[-1]}: " if resource.origin else ""
+            lines.append(f"{place}{resource.address}: {problem}")
+    return lines
+
+
+def _has_names(resource: Resource) -> bool:
+    """Spares most projects the reading of the whole catalog."""
+    spec = resource.spec
+    if resource.kind == "Project":
+        return bool(spec.get("shared")) or _has_retention(resource)
+    if resource.kind == "Rule":
+        return bool(spec.get("labels") or spec.get("only_if"))
+    return resource.kind != "Schedule" or bool(spec.get("upstream"))
+
+
+def _has_retention(project: Resource) -> bool:
+    usual = ProjectSpec().retention
+    return bool(project.spec.get("retention", usual) != usual)
+
+
+@dataclass(frozen=True)
+class _Names:
+    """What the caller can see after the change. ``tables`` is None if some may be hidden."""
+
+    resources: Sequence[Resource]
+    trained: Collection[str]
+    has_versions: bool
+    tables: Collection[str] | None
+
+    @cached_property
+    def families(self) -> set[str]:
+        return {*self.trained, *self._of_kind("ModelFamily")}
+
+    @cached_property
+    def fields(self) -> dict[str, dict[str, str]]:
+        """The keys and request fields of the deployed models whose features are known."""
+        fields = {}
+        with suppress(DefinitionError):  # definitions may need others that the caller cannot see
+            library, services = library_of(self.resources), services_of(self.resources)
+            for model, (_, spec) in deployed_models(self.resources).items():
+                if (plan := plan_of(services, library, spec)) is not None:
+                    fields[model] = {**plan.request_columns, **plan.key_columns}
+        return fields
+
+    def problems(self, resource: Resource) -> Iterator[tuple[Field, str]]:
+        """The fields of a resource that match nothing, each with what is wrong."""
+        checks = {
+            "Experiment": self._of_experiment,
+            "Project": self._of_project,
+            "Quota": self._of_quota,
+            "Rule": self._of_rule,
+            "Schedule": self._of_schedule,
+        }
+        if resource.kind in checks:
+            yield from checks[resource.kind](resource)
+
+    def _of_kind(self, kind: str) -> list[str]:
+        return [each.name for each in self.resources if each.kind == kind]
+
+    def _of_project(self, project: Resource) -> Iterator[tuple[Field, str]]:
+        own = (each for each in self.resources if each.project == project.name)
+        names = {short_name(each.name) for each in own}
+        for pattern in project.spec.get("shared", ()):
+            if not any(fnmatchcase(name, pattern) for name in names):
+                hint = did_you_mean(pattern, names, "names")
+                yield ("shared",), f"it shares {pattern!r}, which matches nothing. {hint}"
+        if _has_retention(project):
+            hint = "Use keep_predictions for prediction logs, and keep= in sources."
+            yield ("retention",), f"retention has no effect. {hint}"
+
+    def _of_quota(self, quota: Resource) -> Iterator[tuple[Field, str]]:
+        given, projects = quota.spec["given"], self._of_kind("Project")
+        if given != "*" and not any(fnmatchcase(name, given) for name in projects):
+            hint = did_you_mean(given, projects, "projects")
+            yield ("given",), f"{given!r} matches no project yet. {hint}"
+
+    def _of_schedule(self, schedule: Resource) -> Iterator[tuple[Field, str]]:
+        for family, _ in map(read_reference, schedule.spec["upstream"]):
+            if family not in self.families:
+                hint = did_you_mean(family, self.families, "models")
+                yield ("upstream",), f"it waits for {family!r}, which does not exist. {hint}"
+
+    def _of_rule(self, rule: Resource) -> Iterator[tuple[Field, str]]:
+        labels = set(rule.spec["labels"].items())
+        homes = homes_of(self.resources).values()
+        if labels and not any(labels <= home.labels for home in homes):
+            known = {f"{key}={value}" for home in homes for key, value in home.labels}
+            shown = ", ".join(sorted(f"{key}={value}" for key, value in labels))
+            hint = did_you_mean(shown, known, "labels")
+            yield ("labels",), f"no model has the labels {shown}, so it never acts. {hint}"
+        if condition := rule.spec["only_if"]:
+            yield from ((("only_if",), problem) for problem in self._in_condition(condition))
+
+    def _in_condition(self, condition: str) -> Iterator[str]:
+        values = {"family": self.families, "framework": _FRAMEWORKS}
+        choices = values | {f"champion.{name}": known for name, known in values.items()}
+        try:
+            evaluate(condition, example_facts(), choices)
+        except BadInput as error:
+            yield f"{error.what}. {error.hint}"
+        # Once there are versions, their metrics are checked. Models may add metrics of their own.
+        for name in () if self.has_versions else sorted(metrics_in(condition) - {*_METRICS}):
+            if near := difflib.get_close_matches(name.lower(), _METRICS, n=1, cutoff=0.65):
+                yield f"no version has the metric {name!r} yet. Did you mean {near[0]}?"
+
+    def _of_experiment(self, experiment: Resource) -> Iterator[tuple[Field, str]]:
+        model, deployed = experiment.spec["model"], deployed_models(self.resources)
+        if model not in deployed:
+            hint = did_you_mean(model, deployed, "models")
+            yield ("model",), f"no deployment serves {model!r}. {hint}"
+        definitions = (each.definition for each in self.resources if each.kind == "Source")
+        sources = [each for each in definitions if isinstance(each, Source)]
+        tables = {*(source.table for source in sources), *(self.tables or ())}
+        for number, metric in enumerate(experiment.spec["metrics"]):
+            table = metric["table"]
+            if table and table not in tables and self.tables is not None:
+                hint = did_you_mean(table, tables, "tables")
+                yield ("metrics", number, "table"), f"there is no table {table!r}. {hint}"
+            schemas = [source.schema for source in sources if source.table == table]
+            columns = {name for schema in schemas for name in schema or ()}
+            for field in ("column", "time") if schemas and all(schemas) else ():
+                if metric[field] and metric[field] not in columns:
+                    hint = did_you_mean(metric[field], columns, "columns")
+                    what = f"no source of {table} has the column {metric[field]!r}"
+                    yield ("metrics", number, field), f"{what}. {hint}"

@@ -1,0 +1,153 @@
+"""Whatever a project's files define is applied or named, and so are names that match nothing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import Tondo
+from tondo.app.projects.loading import load_paths
+
+VIEW = 'FeatureView("extra", entity=card, source=payments, features={"n": count()})'
+SECOND = f"from features import FeatureView, count\nfrom definitions import *\nextra = {VIEW}\n"
+MODEL = (
+    "from tondo.training import CanvasModel, RandomSplit, Spine\n"
+    '{} = CanvasModel(family="shop.other", service="fraud", spine=Spine(table="lake.t", label="y"),'
+    ' split=RandomSplit(by="card"))\n'
+)
+MONITOR = "apiVersion: tondo/v1\nkind: Monitor\nmetadata: {name: extra}\nspec: {family: f}\n"
+
+
+def add(project: Path, name: str, text: str) -> Path:
+    """Appends to a file of a project, which may be new."""
+    file = project / name
+    file.parent.mkdir(parents=True, exist_ok=True)
+    with file.open("a") as opened:
+        opened.write(f"\n{text}\n")
+    return file
+
+
+def resource(kind: str, spec: str) -> str:
+    """A resource called x, in YAML."""
+    return f"apiVersion: tondo/v1\nkind: {kind}\nmetadata: {{name: x}}\nspec: {spec}"
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "named"),
+    [
+        ("habits.py", SECOND, "FeatureView/extra"),
+        ("views/deep/habits.py", SECOND, "FeatureView/extra"),
+        ("a.py", "from tondo.features import Entity as E\nx = E('extra', key='k')", "Entity/extra"),
+        (
+            "a.py",
+            "import tondo.features as f\nx = [f.Entity(n, key=n) for n in 'ab']",
+            "its Entity",
+        ),
+        ("definitions.py", VIEW, "FeatureView/extra"),
+        ("definitions.py", "x = {'a': [Entity(n, key=n) for n in ['extra']]}", "Entity/extra"),
+        ("definitions.py", "x = Entity('a', key='b')\nx = Entity('a', key='c')", "defined again"),
+        ("definitions.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
+        ("model.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
+        ("models/other.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
+        ("models/a/b/model.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
+        ("models/fraud/model.py", MODEL.format("SECOND"), "ModelFamily/shop.other"),
+        ("models/fraud/model.py", "B = [flights_model(family='shop.b')]", "ModelFamily/shop.b"),
+        ("deploy/monitor.yml", MONITOR, "Monitor/extra"),
+        ("models/fraud/monitor.yaml", MONITOR, "Monitor/extra"),
+    ],
+)
+def test_what_is_not_applied_is_named(shop: Path, name: str, text: str, named: str) -> None:
+    """One warning has the file and the name."""
+    file = add(shop, name, text)
+    (warning,) = load_paths([shop])[2]
+    assert str(file) in warning
+    assert named in warning
+
+
+def test_scripts_are_neither_run_nor_reported(shop: Path) -> None:
+    """Nor are tests, environments, other projects and other tools' YAML."""
+    add(shop, "cleanup.py", "import tondo, pathlib\npathlib.Path(__file__).unlink()")
+    add(shop, "draw.py", "from graphviz import Source\nSource('digraph {}')")
+    add(shop, "broken.py", "print 'old'")
+    add(shop, "ci/build.yaml", "apiVersion: v1\nkind: Pod")
+    for name in ("test_views.py", "env/lib/x.py", "other/x.py"):
+        add(shop, name, SECOND)
+    add(shop, "env/pyvenv.cfg", "")
+    add(shop, "other/project.yml", "")
+    assert load_paths([shop])[2] == []
+    assert (shop / "cleanup.py").exists()
+
+
+def test_the_hint_for_a_second_file_works(applied: Path, tondo: Tondo) -> None:
+    """It is shown although nothing changes, and works although both files import each other."""
+    add(applied, "habits.py", SECOND)
+    assert "habits.py" in tondo("plan", applied).out
+    assert "habits.py" in tondo("diff", applied).out
+    hint = tondo("apply", applied, "--yes").out.splitlines()[0].rpartition(": ")[2]
+    add(applied, "definitions.py", hint)
+    out = tondo("apply", applied, "--yes").out
+    assert "+ FeatureView/extra" in out
+    assert "not applied" not in out
+
+
+def test_a_single_file_is_applied_or_refused(applied: Path, tondo: Tondo) -> None:
+    """A model's file creates its family; a file with nothing to apply is an error."""
+    model = add(applied, "models/other/model.py", MODEL.format("MODEL"))
+    assert "+ ModelFamily/shop.other" in tondo("apply", model, "--yes").out
+    stray = tondo("apply", add(applied, "stray.py", MODEL.format("MODEL")), "--yes")
+    assert stray.code != 0
+    assert "models/NAME/model.py" in stray.err
+    assert tondo("plan", add(applied, "empty.yaml", "# later")).code != 0
+
+
+def chain(part: str) -> str:
+    """A chain of two parts; ``part`` has further fields of the second."""
+    parts = f"[{{name: quick, model: shop.fraud}}, {{name: slow, model: shop.fraud, {part}}}]"
+    return resource("Chain", f"{{parts: {parts}}}")
+
+
+EXPERIMENT = "{{model: {}, arms: [{{name: a}}, {{name: b}}], metrics: [{{name: m, {}}}]}}"
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        (chain("when: {quik: [0.4, 0.6]}"), "Did you mean quick?"),
+        (chain("unless: {cart: [a]}"), "Did you mean card?"),
+        (chain("reads: {score: quick}"), "no request field 'score'"),
+        (resource("Rule", "{given: shop.fraud, when: version, labels: {a: b}}"), "labels a=b"),
+        (resource("Rule", "{given: '*', when: version, only_if: family == 'shop.frod'}"), "never"),
+        (resource("Rule", "{given: '*', when: version, only_if: metrics.acu > 0}"), "mean auc?"),
+        (resource("Schedule", "{family: shop.fraud, upstream: [shop.frod]}"), "'shop.frod'"),
+        (resource("Quota", "{given: shpo, views: 1}"), "matches no project"),
+        (resource("Experiment", EXPERIMENT.format("frod", "table: a.b, column: c")), "'frod'"),
+        (resource("Experiment", EXPERIMENT.format("f", "table: lake.pay, column: c")), "lake.pay'"),
+        (
+            resource("Experiment", EXPERIMENT.format("f", "table: lake.payments, column: amont")),
+            "Did you mean amount?",
+        ),
+    ],
+)
+def test_names_that_match_nothing(shop: Path, tondo: Tondo, text: str, warning: str) -> None:
+    """The plan has a warning with the place."""
+    add(shop, "more.yaml", text)
+    warnings = tondo("plan", shop, "-o", "json").data["warnings"]
+    assert any(warning in line and "more.yaml:" in line for line in warnings), warnings
+
+
+@pytest.mark.parametrize(
+    "condition", ["{card: [4711]}", "{quick: [0.6, 0.4]}", "{quick: [high]}", "{slow: [0, 1]}"]
+)
+def test_conditions_that_can_never_hold(shop: Path, tondo: Tondo, condition: str) -> None:
+    """A chain with one is not applied."""
+    add(shop, "more.yaml", chain(f"when: {condition}"))
+    ran = tondo("apply", shop, "--yes")
+    assert ran.code != 0
+    assert "can never hold" in ran.err
+
+
+def test_a_correct_chain_has_no_warnings(shop: Path, tondo: Tondo) -> None:
+    """Keys and earlier parts are known names."""
+    add(shop, "more.yaml", chain("when: {card: [NO, 007], quick: [0.40, 0.60]}"))
+    assert tondo("plan", shop, "-o", "json").data["warnings"] == []
