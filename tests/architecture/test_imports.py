@@ -38,6 +38,8 @@ ONLY_HERE_MAY = {
     "features/outside/iceberg": {"pyiceberg"},
     "features/outside/query": {"adbc_driver_manager"},
     "features/reading/workbook": {"python_calamine"},
+    "features/language/zones": {"tzdata"},
+    "features/durations": {"yaml"},
     "features/online/cassandra": {"cassandra"},
     "features/online/lmdb": {"lmdb"},
     "features/online/redis": {"redis"},
