@@ -38,7 +38,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
         split = f"RandomSplit(by={columns}{shares})"
     if outcome.happened is not None:
         imports.append("from tondo.features import col")
-    names = ", ".join(sorted(["CanvasModel", "Spine", split.partition("(")[0]]))
+    names = ", ".join(sorted(["CanvasModel", "Gates", "Spine", split.partition("(")[0]]))
     imports.append(f"from tondo.training import {names}")
     arguments = {
         "family": literal(family),
@@ -47,6 +47,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
         "split": split,
         "answer": "" if outcome.answer == "probability" else f'"{outcome.answer}"',
         **learner_arguments(choices),
+        "gates": "Gates(significance=0.01)",
         "description": literal(question),
     }
     lines = "".join(_argument(key, value) for key, value in arguments.items() if value)
