@@ -6,7 +6,7 @@ import re
 from datetime import UTC, datetime, timedelta
 
 from tondo.app.errors import BadInput
-from tondo.features.durations import CALENDAR, DAY, HOUR, MILLISECOND, MINUTE, SECOND
+from tondo.features.durations import CALENDAR, DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_duration
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
@@ -14,6 +14,8 @@ _DAY = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
 _ZONED_DAY = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
 _NUMBER = re.compile(r"-?[0-9]{1,20}")
 _LENGTH = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
+_PRESENT = range(10**15, 4 * 10**15)
+"""The years 2001 to 2096, in µs."""
 _UNITS = {"ms": MILLISECOND, "s": SECOND, "m": MINUTE, "min": MINUTE, "h": HOUR, "d": DAY}
 
 
@@ -35,7 +37,7 @@ def read_moment(text: str) -> int:
     A day with a zone, such as 2013-11-01Z, means its first microsecond.
     """
     if _NUMBER.fullmatch(text):
-        return _checked(int(text))
+        return _checked(check_microseconds(int(text)))
     try:
         moment = datetime.fromisoformat(_ZONED_DAY.sub(r"\1T00:00:00Z", text))
     except ValueError:
@@ -46,6 +48,17 @@ def read_moment(text: str) -> int:
             f"Write {moment.isoformat()}Z if it is UTC.",
         )
     return (moment - _EPOCH) // _MICROSECOND
+
+
+def check_microseconds(moment: int) -> int:
+    """Returns a time in µs. Raises BadInput for a number that is evidently in another unit."""
+    for name, unit in (("seconds", SECOND), ("milliseconds", MILLISECOND)):
+        if int(moment) * unit in _PRESENT and not is_duration(moment):
+            raise BadInput(
+                f"{moment} looks like {name} since 1970, but a number is read as microseconds",
+                f"Write {written(moment * unit)}.",
+            )
+    return moment
 
 
 def read_span(text: str) -> tuple[int, int]:
