@@ -24,7 +24,7 @@ from tondo.features.language.derivation import (
     read_features,
     renamed_refs,
 )
-from tondo.features.language.expressions import Expr
+from tondo.features.language.expressions import Call, Expr
 from tondo.features.language.units import Quantity, Units
 from tondo.features.language.values import checked_value
 from tondo.features.naming import did_you_mean, short_name
@@ -243,6 +243,21 @@ def _request_plans(members: Members, views: Sequence[ViewPlan]) -> tuple[Request
         schema |= {f"@{role}:{name}": dtype for name, dtype in plan.dtypes.items()}
         plans.append(plan)
     return tuple(plans)
+
+
+def over_outputs(plan: ServicePlan, expr: Expr) -> Expr:
+    """An expression over a plan's output columns, with its durations in their units.
+
+    Raises DefinitionError if a unit is unclear.
+    """
+    if not isinstance(expr, Call):
+        return expr
+    quantities = _quantities(plan.views)
+    for request in plan.requests:
+        _with_units(request.view, request.features, quantities)
+    dtypes = {output.column: output.dtype for output in plan.outputs}
+    measured = {output.column: quantities[output.ref] for output in plan.outputs}
+    return Units(dtypes, measured=measured).convert(expr)
 
 
 def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:

@@ -94,13 +94,17 @@ def assumed(name: str, dtype: DType) -> Quantity:
 class Units:
     """Converts the expressions over some columns, and records what features measure.
 
+    ``features`` and ``measured`` say what other views' features and some columns measure.
     ``constants`` collects, by feature, the numbers that were combined with seconds.
     """
 
     def __init__(
-        self, columns: Mapping[str, DType], features: Mapping[str, Quantity] | None = None
+        self,
+        columns: Mapping[str, DType],
+        features: Mapping[str, Quantity] | None = None,
+        measured: Mapping[str, Quantity] | None = None,
     ) -> None:
-        self._columns = columns
+        self._columns, self._measured = columns, measured or {}
         self.features = dict(features or {})
         self.constants: dict[str, list[Lit]] = {}
         self._feature = ""
@@ -167,7 +171,8 @@ class Units:
             return _TIME
         if expr.name not in self._columns:
             return _PENDING  # type checking reports the name
-        return _MICROSECONDS if says_microseconds(expr.name) else _UNKNOWN
+        by_name = _MICROSECONDS if says_microseconds(expr.name) else _UNKNOWN
+        return self._measured.get(expr.name, by_name)
 
     def _corrects_by_hand(self, expr: Call) -> bool:
         """Whether it is ``(t1 - t2) / days(1) * 1e6``, which is right without a conversion."""
