@@ -7,9 +7,11 @@ between the machine that trains a model and the one that serves it.
 from __future__ import annotations
 
 import difflib
+import logging
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from importlib import resources
+from typing import Any
 from zoneinfo import ZoneInfo
 
 import numpy as np
@@ -34,6 +36,26 @@ _EARLIEST, _LATEST = -4 * _CYCLE, 19 * _CYCLE
 """The years 370 and 9570: well inside the range of ``datetime``, and outside any zone's history."""
 _INT64 = np.iinfo(np.int64)
 _INT_MIN, _INT_MAX = int(_INT64.min), int(_INT64.max)
+
+
+def uses_zones(data: Any) -> bool:
+    """Whether a stored definition, plan or expression has ``in_zone`` anywhere."""
+    if isinstance(data, dict):
+        return data.get("op") == "in_zone" or any(map(uses_zones, data.values()))
+    return isinstance(data, list) and any(map(uses_zones, data))
+
+
+@cache
+def warn_if_other_database(model: str, version: str) -> None:
+    """Logs a warning, once, if a model was trained with another time zone database."""
+    if version != DATABASE_VERSION:
+        logging.getLogger("tondo").warning(
+            "%s was trained with the time zone database %s, but this machine has %s. Local times "
+            "differ in zones whose rules changed between the two.",
+            model,
+            version,
+            DATABASE_VERSION,
+        )
 
 
 @cache

@@ -21,6 +21,7 @@ import pyarrow.parquet as pq
 
 from tondo.features.clock import Clock, SystemClock
 from tondo.features.errors import Conflict, DamagedData, NotFound
+from tondo.features.language.zones import DATABASE_VERSION, uses_zones
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.join import Join, JoinReport, local_join, read_snapshots
 from tondo.features.offline.lake import Erased, Lake
@@ -42,7 +43,8 @@ class TrainingSet:
 
     ``plan`` is the service's plan as data, ``snapshots`` are by table, ``digest`` is that of the
     data file, ``created_at`` is UTC µs. ``erased`` means that rows of the set, or events behind it,
-    were erased, so that it cannot be rebuilt.
+    were erased, so that it cannot be rebuilt. ``tzdata`` is the version of the time zone database,
+    if a feature uses ``in_zone``.
     """
 
     id: str
@@ -59,6 +61,7 @@ class TrainingSet:
     folder: str
     splits: Mapping[str, Split] = field(default_factory=dict)
     erased: bool = False
+    tzdata: str | None = None
 
     @property
     def path(self) -> Path:
@@ -107,6 +110,8 @@ def build_training_set(
             "snapshots": snapshots,
             "splits": {name: split_data(split) for name, split in (splits or {}).items()},
         }
+        if uses_zones(record["plan"]):
+            record["tzdata"] = DATABASE_VERSION
         id = hashlib.sha256(canonical(record)).hexdigest()[:16]
         final = Path(folder).absolute() / id
         if final.is_dir():
@@ -184,6 +189,12 @@ def rebuild(training_set: TrainingSet, out: str | Path, join: Join) -> JoinRepor
             "and the lake is the same. The data of this set is still complete.",
         ) from error
     digest = file_digest(path)
+    if digest != training_set.digest and training_set.tzdata not in (None, DATABASE_VERSION):
+        raise DamagedData(
+            f"training set {training_set.id} was built with the time zone database "
+            f"{training_set.tzdata}, and differs when it is rebuilt with {DATABASE_VERSION}",
+            "Install that release of the tzdata package, or build a new training set.",
+        )
     if digest != training_set.digest:
         raise DamagedData(
             f"training set {training_set.id} had {training_set.digest}, but the rebuilt one has "

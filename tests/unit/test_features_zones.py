@@ -6,12 +6,14 @@ from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from importlib import resources
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo, _common  # type: ignore[attr-defined]
 
 import numpy as np
 import pyarrow as pa
 import pytest
+from tzdata import IANA_VERSION
 
 import tondo.features as f
 from tondo.features.durations import DAY, SECOND
@@ -21,6 +23,8 @@ from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import micros
 from tondo.features.language.types import infer
 from tondo.features.language.zones import zone_names
+from tondo.features.offline.memory import MemoryLake
+from tondo.features.offline.training_set import build_training_set
 from tondo.features.serial import from_data, to_data
 
 SCHEMA = {"t": "time", "zone": "str"}
@@ -116,3 +120,12 @@ def test_stored_view_keeps_its_zone() -> None:
     sunday = datetime(2026, 3, 1, 18, tzinfo=UTC)
     values = from_data(to_data(view)).test([{"k": "a", "t": sunday}], sunday + timedelta(hours=1))
     assert values == {"at_night": 1, "weekday": 0}
+
+
+def test_a_training_set_records_the_database(tmp_path: Path) -> None:
+    """Only if it uses zones, so that other sets keep their ids."""
+    spine = pa.table({"event_time": [EPOCH]})
+    for time, version in ((f.query_time(), None), (f.query_time().in_zone("UTC"), IANA_VERSION)):
+        library = f.Library.from_definitions([f.RequestView("r", {}, {"hour": time.hour()})])
+        built = build_training_set(f.resolve(library, "r:*"), MemoryLake(), spine, tmp_path)
+        assert built.tzdata == version
