@@ -22,6 +22,7 @@ from tondo.app.store.load_lock import load_lock
 from tondo.app.store.origins import Origin, marked_origins, origin_mark
 from tondo.app.store.retrieval import typed_file
 from tondo.app.store.storage_quota import StorageQuota
+from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
     SUFFIXES,
@@ -132,6 +133,7 @@ def _write_predictions(
             rows = typed_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
         report = join_with(platform, advance)(plan, rows, joined, time_column=time_column)
         check_columns(pq.read_schema(joined).names, answer)
+        empty = empty_feature_remarks(plan, joined)
         target = folder / "predicted.parquet" if is_table else place
         count = _predict(platform, model, joined, target, advance)
         if is_table:
@@ -150,7 +152,7 @@ def _write_predictions(
         "digest": model.digest,
         "run": run,
         "snapshots": dict(report.snapshots),
-        "remarks": list(remarks.texts()),
+        "remarks": [*remarks.texts(), *empty],
     }
 
 

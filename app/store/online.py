@@ -19,6 +19,7 @@ from tondo.app.control.view_versions import Defined
 from tondo.app.errors import BadInput, Conflict, Unavailable
 from tondo.app.platform.cluster import Cluster, actor_names, connect
 from tondo.app.platform.compose import Platform
+from tondo.app.store.old_data import old_data_remarks
 from tondo.app.streaming.processors import processors_here, running_actor
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
@@ -59,7 +60,9 @@ def bring_online(platform: Platform, ref: str, until: int | None, advance: Advan
     cut = platform.clock.now() if until is None else until
     done = materialize(platform, first, cut, advance)
     kept = [materialize(platform, view, cut, advance) for view in others]
-    return done | ({"kept": kept} if kept else {})
+    now = platform.clock.now()
+    remarks = old_data_remarks(platform.library(), first, platform.lake(), cut, now)
+    return done | ({"kept": kept} if kept else {}) | ({"remarks": remarks} if remarks else {})
 
 
 def _views(defined: Defined, ref: str) -> list[FeatureView]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -16,6 +16,7 @@ from tondo.features.errors import Conflict, DamagedData
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.dated_spine import Dates, write_dated_spine
+from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.join import snapshots_as_of
 from tondo.features.offline.labels import Label, with_label, write_labelled
 from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
@@ -38,7 +39,7 @@ Data = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class JoinOptions:
-    """What to join: the rows of a file or every entity at some dates, and maybe a label.
+    """What to join: the rows of a file or the entities known at some dates, and maybe a label.
 
     ``drop`` removes rows whose label did not become known in time. ``as_of`` (UTC µs) reads every
     table as it was at that time. ``format`` says how the file is written.
@@ -70,7 +71,7 @@ def join(
         "seconds": done.seconds,
         "snapshots": {**read, **done.snapshots},
         "asOf": None if options.as_of is None else written(options.as_of),
-        "remarks": list(remarks.texts()),
+        "remarks": [*remarks.texts(), *_remarks_on(plan, options, out)],
     }
 
 
@@ -96,7 +97,9 @@ def _spine(
         advance("find entities", 0, 0)
         snapshots = None if options.as_of is None else snapshots_as_of(plan, lake, options.as_of)
         dated = folder / "dated.parquet"
-        spine = write_dated_spine(plan, lake, spine, dated, options.time_column, snapshots)
+        spine = write_dated_spine(
+            plan, lake, spine, dated, options.time_column, snapshots, inclusive=options.inclusive
+        )
     elif options.format is not None and options.format.given():
         needs = plan if options.label is None else with_label(plan, options.label)
         out = folder / "typed.parquet"
@@ -161,7 +164,18 @@ def create_set(
             clock=platform.clock,
         )
     record_origin(Path(training_set.folder), _origin_of(options.label))
-    return {**set_data(training_set), "remarks": list(remarks.texts())}
+    of_result = _remarks_on(plan, options, training_set.path)
+    return {**set_data(training_set), "remarks": [*remarks.texts(), *of_result]}
+
+
+def _remarks_on(plan: ServicePlan, options: JoinOptions, joined: Path) -> Iterator[str]:
+    """What could mislead about the result of a join."""
+    if isinstance(options.spine, Dates) and all(v.view.source.has_facts for v in plan.views):
+        yield (
+            "These sources have no event times, so every entity of their first load has a row at "
+            "every time, even before it existed. Add a view of events, or pass the rows to join."
+        )
+    yield from empty_feature_remarks(plan, joined)
 
 
 def _origin_of(label: Label | None) -> Origin:
@@ -230,6 +244,7 @@ def set_data(training_set: TrainingSet) -> Data:
         "digest": training_set.digest,
         "data": str(training_set.path),
         "spine": str(training_set.spine),
+        **({"tzdata": training_set.tzdata} if training_set.tzdata else {}),
     }
 
 

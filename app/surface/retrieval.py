@@ -51,11 +51,13 @@ _joins_rows = takes(
             bool | None,
             typer.Option("--inclusive", help="Include events at exactly a row's time."),
         ],
-        "since": _text(
-            "Instead of a spine: all entities seen from this time on …", "TIME", "--from"
-        ),
+        "since": _text("Instead of a spine: rows from this time on …", "TIME", "--from"),
         "until": _text("… and before this time.", "TIME"),
-        "every": _text("One row per entity and step (1d, 6h), not just one.", "STEP"),
+        "every": _text(
+            "A row for every entity known at each step (1d, 6h). Without it: one row at --until "
+            "for each entity seen since --from.",
+            "STEP",
+        ),
         "label": _text("Add this column as each row's label.", "SOURCE:COLUMN"),
         "within": _text("How long after a row its label may become known. Default: 7d.", "TIME"),
         "label_on": _text("Columns that match labels to rows. Default: the keys.", "COLUMN,…"),

@@ -1,4 +1,4 @@
-"""A spine made from the lake: every entity with events in a range, at given times."""
+"""A spine made from the lake: at each of some times, the entities that were known by then."""
 
 from __future__ import annotations
 
@@ -10,13 +10,16 @@ from pathlib import Path
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.algebra.view import counting, micros
+from tondo.features.definitions import FeatureView
 from tondo.features.dtypes import to_arrow
 from tondo.features.errors import BadInput
+from tondo.features.facts import ALWAYS
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.events import events_of
 from tondo.features.offline.exchange import read_place, write_split
 from tondo.features.offline.join import held, read_snapshots
-from tondo.features.offline.join_work import event_side
+from tondo.features.offline.join_work import buckets_of_ids, event_side
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import scratch_beside, write_tables
 from tondo.features.offline.spine import EVENT_TIME, PART_ROWS
@@ -24,6 +27,7 @@ from tondo.features.plan import ServicePlan
 
 _BUCKETS = 64
 _MOST_TIMES = 100_000
+_KNOWN = "__known_at"
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,8 +59,13 @@ def write_dated_spine(
     out: Path,
     time_column: str = EVENT_TIME,
     snapshots: Mapping[str, int] | None = None,
+    *,
+    inclusive: bool = False,
 ) -> Path:
-    """Writes a row for each entity with events in the range at each time; returns ``out``.
+    """Writes a row for each query time and each entity that was known then; returns ``out``.
+
+    An entity is known once one of its events counts, as in a join with the plan's lag and the same
+    ``inclusive``. Without a step, that event must not be older than the start of the range.
 
     ``snapshots`` maps tables to the snapshots to read, by default the latest. The order of rows has
     no meaning but is always the same. Memory holds one bucket of entities at a time. Raises
@@ -65,8 +74,15 @@ def write_dated_spine(
     keys, times = _one_key(plan), dates.times()
     read = read_snapshots(plan, lake, snapshots)
     with scratch_beside(out) as folder, held(lake, read):
-        chunks = list(_split_keys(plan, lake, dates, keys, read, folder))
-        write_tables(out, _rows(plan, chunks, keys, times, time_column))
+        chunks = []
+        for number, entities in enumerate(_first_events(plan, lake, dates, keys, read, folder)):
+            chunks.append(folder / f"{number}.arrow")
+            buckets = bucket_of(entities.select(keys), _BUCKETS)
+            write_split(chunks[-1], entities, buckets, _BUCKETS)
+        types = {**plan.key_columns, time_column: "time"}
+        header = pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()
+        rows = _rows(chunks, keys, times, time_column, plan.lag + (0 if inclusive else 1))
+        write_tables(out, itertools.chain([header], rows))
     return out
 
 
@@ -81,47 +97,69 @@ def _one_key(plan: ServicePlan) -> tuple[str, ...]:
     return next(iter(keys))
 
 
-def _split_keys(
+def _first_events(
     plan: ServicePlan,
     lake: Lake,
     dates: Dates,
     keys: tuple[str, ...],
     snapshots: Mapping[str, int],
     folder: Path,
-) -> Iterator[Path]:
-    """Writes the distinct keys of each piece of events in the range, split by bucket."""
-    number = itertools.count()
-    sides = {event_side(view): view.view for view in plan.views}
-    for view in sides.values():
-        where = [
-            Condition(view.source.event_time, ">=", dates.start),
-            Condition(view.source.event_time, "<", dates.end),
-        ]
-        snapshot = snapshots[view.source.table]
-        for piece in events_of(view.source, lake).pieces(snapshot, view.entity.keys, where):
-            path = folder / f"{next(number)}.arrow"
-            distinct = piece.rename_columns(list(keys)).group_by(list(keys)).aggregate([])
-            distinct = distinct.combine_chunks()
-            write_split(path, distinct, bucket_of(distinct, _BUCKETS), _BUCKETS)
-            yield path
+) -> Iterator[pa.Table]:
+    """For each piece of events, its keys with the time at which each first counts."""
+    views = {event_side(view): view.view for view in plan.views}.values()
+    has_events = not all(view.source.has_facts for view in views)
+    for view in views:
+        source = view.source
+        for events in _counting(view, lake, snapshots[source.table], dates.end, folder):
+            happened = micros(events.column(source.event_time))
+            known = np.maximum(happened, micros(events.column(source.available_at)))
+            table = events.select(view.entity.keys).rename_columns(list(keys))
+            table = table.append_column(_KNOWN, pa.array(known))
+            if dates.step is None and has_events:
+                table = table.filter(pa.array(happened >= dates.start))
+            elif source.has_facts and has_events:
+                # A first load lists whoever existed when it was exported, not at earlier times.
+                table = table.filter(pa.array(happened > ALWAYS))
+            yield _earliest(table, keys)
+
+
+def _counting(
+    view: FeatureView, lake: Lake, snapshot: int, end: int, folder: Path
+) -> Iterator[pa.Table]:
+    """The events that were available by ``end`` and are neither late nor duplicates, in pieces."""
+    source = view.source
+    read = (*view.entity.keys, source.event_time, source.available_at)
+    columns = tuple(dict.fromkeys((*read, *source.deciding_columns(read))))
+    where = [Condition(source.available_at, "<=", end)]
+    pieces = events_of(source, lake).pieces(snapshot, columns, where)
+    if source.id_columns:  # a duplicate can be in another piece, and name another entity
+        paths = []
+        for number, piece in enumerate(pieces):
+            paths.append(folder / f"ids-{number}.arrow")
+            write_split(paths[-1], piece, buckets_of_ids(piece, source, _BUCKETS), _BUCKETS)
+        pieces = (read_place(paths, bucket) for bucket in range(_BUCKETS if paths else 0))
+    return (counting(piece, source) for piece in pieces if piece.num_rows)
+
+
+def _earliest(table: pa.Table, keys: tuple[str, ...]) -> pa.Table:
+    """One row for each entity, with its earliest time."""
+    groups = table.drop_null().group_by(list(keys)).aggregate([(_KNOWN, "min")])
+    return groups.select([*keys, f"{_KNOWN}_min"]).rename_columns([*keys, _KNOWN]).combine_chunks()
 
 
 def _rows(
-    plan: ServicePlan,
-    chunks: Sequence[Path],
-    keys: tuple[str, ...],
-    times: list[int],
-    time_column: str,
+    chunks: Sequence[Path], keys: tuple[str, ...], times: list[int], time_column: str, wait: int
 ) -> Iterator[pa.Table]:
-    types = {name: to_arrow(dtype) for name, dtype in plan.key_columns.items()}
-    clock = to_arrow("time")
-    yield pa.schema([*types.items(), (time_column, clock)]).empty_table()
+    """A row for each entity and each time that is at least ``wait`` µs after its first event."""
+    query_times = np.array(times)
+    size = max(1, PART_ROWS // len(times))
     for bucket in range(_BUCKETS if chunks else 0):
-        entities = read_place(chunks, bucket).group_by(list(keys)).aggregate([]).drop_null()
+        entities = _earliest(read_place(chunks, bucket), keys)
         entities = entities.sort_by([(name, "ascending") for name in keys])
-        size = max(1, PART_ROWS // len(times))
         for start in range(0, entities.num_rows, size):
             some = entities.slice(start, size)
-            places = np.repeat(np.arange(some.num_rows), len(times))
-            query_times = pa.array(np.tile(np.array(times), some.num_rows)).cast(clock)
-            yield some.take(pa.array(places)).append_column(time_column, query_times)
+            known = some.column(_KNOWN).to_numpy()
+            entity, time = np.nonzero(known[:, None] <= query_times - wait)
+            if len(entity):
+                column = pa.array(query_times[time]).cast(to_arrow("time"))
+                yield some.select(keys).take(pa.array(entity)).append_column(time_column, column)

@@ -45,15 +45,15 @@ def asked(rows: list[tuple[str | None, int]], path: Path) -> Path:
     return path
 
 
-def test_every_entity_of_a_range_at_every_time(paid: Path, tondo: Tondo) -> None:
-    """Cards with payments in the range, each at each day's start, with what a spine would give."""
+def test_each_time_has_the_entities_known_by_then(paid: Path, tondo: Tondo) -> None:
+    """No card has paid before the first day; later all have rows, as a spine would give them."""
     out, again = paid / "out.parquet", paid / "again.parquet"
-    days = ["--from", "2026-03-01T00:00Z", "--until", "2026-03-03T00:00Z"]
+    days = ["--from", "2026-03-01T00:00Z", "--until", "2026-03-04T00:00Z"]
     ran = tondo("features", "join", "--features", "fraud", "--out", out, *days, "--every", "1d")
     assert ran.code == 0, ran.err
     found = pq.read_table(out)
     cards = {(row["card"], row["event_time"].day) for row in found.to_pylist()}
-    assert cards == {(f"c{i}", day) for i in range(5) for day in (1, 2)}
+    assert cards == {(f"c{i}", day) for i in range(5) for day in (2, 3)}
     spine = paid / "spine.parquet"
     pq.write_table(found.select(["card", "event_time"]), spine)
     command = ["features", "join", "--features", "fraud", "--spine", spine, "--out", again]

@@ -1,0 +1,39 @@
+"""Warns when a view is brought online with data that is too old for its windows."""
+
+from __future__ import annotations
+
+from tondo.app.control.definitions import members_of
+from tondo.app.times import written
+from tondo.features.definitions import FeatureView
+from tondo.features.durations import DAY, HOUR, SECOND, duration
+from tondo.features.library import Library
+from tondo.features.offline.empty_features import listed, outdated_features
+from tondo.features.offline.lake import Lake
+
+
+def old_data_remarks(
+    library: Library, view: FeatureView, lake: Lake, cut: int, now: int
+) -> list[str]:
+    """A remark if features of a view that was materialized at ``cut`` are empty for everybody.
+
+    There is none if only services with ``clock="replay"`` read it: their requests name a time.
+    """
+    clocks = {each.clock for each in library.services() if view.name in members_of(each)}
+    if clocks == {"replay"}:
+        return []
+    names, newest = outdated_features(view, lake, cut, now)
+    if not names or newest is None:
+        return []
+    age = now - newest
+    shown = f"{age // DAY:,} days" if age >= 2 * DAY else _rounded(age)
+    return [
+        f"The newest event of {view.source.name} is {shown} old ({written(newest)}), so "
+        f"{listed([f'{view.name}:{name}' for name in names])} empty for every {view.entity.name}. "
+        "Load newer rows and materialize again. To serve past times instead, set "
+        'clock="replay" in the feature service.'
+    ]
+
+
+def _rounded(length: int) -> str:
+    unit = HOUR if length >= HOUR else SECOND
+    return duration(length // unit * unit or length)

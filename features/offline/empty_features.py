@@ -1,0 +1,110 @@
+"""Finds features that have no value for anybody: in the result of a join, or as data gets old."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.aggregations import COUNTS
+from tondo.features.algebra.view import micros
+from tondo.features.definitions import FeatureView
+from tondo.features.offline.events import events_of
+from tondo.features.offline.lake import Condition, Lake
+from tondo.features.plan import ServicePlan
+from tondo.features.windows import hop_of, window_start
+
+_MOST_NAMES = 5
+
+
+def listed(names: Sequence[str]) -> str:
+    """Some of the names, with the right form of "to be"."""
+    more = f" and {len(names) - _MOST_NAMES} more" if len(names) > _MOST_NAMES else ""
+    return f"{', '.join(names[:_MOST_NAMES])}{more} {'is' if len(names) == 1 else 'are'}"
+
+
+def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
+    """A remark if features are null in every row of a join's result, or count nothing in any."""
+    counts = {
+        f"{view.role}__{name}"
+        for view in plan.views
+        for name, aggregation in view.aggregations.items()
+        if aggregation.kind in COUNTS
+    }
+    empty, has_rows = {output.column: output.ref for output in plan.outputs}, False
+    for batch in _batches(joined, list(empty)):
+        has_rows = has_rows or batch.num_rows > 0
+        empty = {c: ref for c, ref in empty.items() if _is_empty(batch.column(c), c in counts)}
+        if not empty:  # usually after the first batch
+            return []
+    if not has_rows:
+        return ["The result has no rows."]
+    return [
+        f"{listed(list(empty.values()))} empty in every row. Check that the rows have the keys of "
+        "the events, and that their times are neither before the data nor long after it."
+    ]
+
+
+def _is_empty(values: pa.Array, is_count: bool) -> bool:
+    if values.null_count == len(values):
+        return True
+    if pa.types.is_map(values.type):
+        return bool(values.offsets[0] == values.offsets[-1])
+    return is_count and not pc.max(values.cast(pa.int64())).as_py()
+
+
+def _batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
+    from pyarrow import csv, parquet
+
+    if path.suffix.lower() == ".parquet":
+        with parquet.ParquetFile(path, pre_buffer=False) as file:
+            yield from file.iter_batches(columns=columns)
+    elif path.suffix.lower() == ".csv":
+        as_text = csv.ConvertOptions(
+            include_columns=columns,
+            column_types=dict.fromkeys(columns, pa.string()),
+            null_values=[""],
+            strings_can_be_null=True,
+            quoted_strings_can_be_null=False,
+        )
+        parsing = csv.ParseOptions(newlines_in_values=True)
+        blocks = csv.ReadOptions(block_size=1 << 24)  # a row must fit into one
+        with csv.open_csv(path, blocks, parsing, as_text) as reader:
+            yield from reader
+    else:
+        with pa.memory_map(str(path)) as file:
+            reader = pa.ipc.open_file(file)
+            yield from map(reader.get_batch, range(reader.num_record_batches))
+
+
+def outdated_features(
+    view: FeatureView, lake: Lake, cut: int, now: int
+) -> tuple[list[str], int | None]:
+    """The features for which every event is too old at ``now``, and the newest event time.
+
+    Without a stream, only events that were available before ``cut`` are served. All in UTC µs.
+    """
+    starts = {}
+    for name, aggregation in view.aggregations.items():
+        if (window := aggregation.window) is not None:
+            starts[name] = window_start(now, window, hop_of(window, view.hop))
+        elif view.ttl is not None:
+            starts[name] = now - view.ttl
+    newest = _newest_event(view, lake, cut, max(starts.values())) if starts else None
+    return [name for name, start in starts.items() if newest is not None and newest < start], newest
+
+
+def _newest_event(view: FeatureView, lake: Lake, cut: int, enough: int) -> int | None:
+    """The newest event time, or any from ``enough`` on; None if there are no events."""
+    source = view.source
+    table, column = events_of(source, lake), source.event_time
+    snapshot = table.latest()
+    served = [] if source.stream else [Condition(source.available_at, "<", cut)]
+    # Fresh data is the usual case, and needs only the newest files.
+    for piece in table.pieces(snapshot, [column], [*served, Condition(column, ">=", enough)]):
+        if piece.num_rows:
+            return int(micros(piece.column(column)).max())
+    times = (piece.column(column).drop_null() for piece in table.pieces(snapshot, [column], served))
+    return max((int(micros(each).max()) for each in times if len(each)), default=None)
