@@ -13,7 +13,9 @@ from tondo.features.serial import canonical, to_data
 
 ABOUT = frozenset({"description", "owner", "tags", "deprecated"})
 """Fields that describe a definition without changing its values."""
-_FORMAT = frozenset({"dates", "decimal", "encoding", "times"})
+_FORMAT = frozenset(
+    {"dates", "decimal", "encoding", "optional", "read_as", "sheet", "times", "units"}
+)
 """Fields of a source that describe how rows are written; converted once, if it has a lake table."""
 _LAYOUT = frozenset({"bucket_by", "expect", "keep", "partitions", "topic"})
 """Fields of a source that describe its storage, and do not change any feature."""

@@ -31,8 +31,11 @@ from tondo.features.plan import OutputFeature, RequestPlan, ServicePlan, ViewPla
 
 _OPTIONAL = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
+    | {"sheet", "units", "read_as", "optional"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
+_PLAIN_MAPS = ("defaults", "read_as")
+"""Mappings whose values are plain data instead of definitions."""
 
 
 def to_data(thing: Any) -> Any:
@@ -66,7 +69,7 @@ def _stored(field: str, value: Any) -> Any:
     if field in ("value", "default"):
         return _scalar(value)
     if isinstance(value, Mapping):
-        convert = _scalar if field == "defaults" else to_data
+        convert = _scalar if field in _PLAIN_MAPS else to_data
         return [[name, convert(part)] for name, part in value.items()]
     if isinstance(value, (tuple, list)):
         return [_stored("", part) for part in value]
@@ -77,7 +80,7 @@ def _restored(field: str, data: Any, form: _Form) -> Any:
     if field in ("value", "default"):
         return _unscalar(data)
     if field in form.maps and data is not None:
-        convert = _unscalar if field == "defaults" else from_data
+        convert = _unscalar if field in _PLAIN_MAPS else from_data
         return {name: convert(part) for name, part in data}
     if isinstance(data, list):
         return tuple(_restored("", part, form) for part in data)
@@ -147,7 +150,7 @@ _FORMS: dict[type, _Form] = {
     RequestPlan: _form("request_plan", RequestPlan, "schema"),
     RequestView: _form("request_view", RequestView, "request", "features"),
     ServicePlan: _Form("plan", _plan, _form("", ServicePlan).fields, ("defaults", "unread")),
-    Source: _form("source", Source, "schema"),
+    Source: _form("source", Source, "schema", "units", "read_as"),
     ViewPlan: _Form(
         "view_plan",
         _view_plan,

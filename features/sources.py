@@ -18,7 +18,7 @@ from tondo.features.frozen import ByValue, FrozenMap
 from tondo.features.language.expressions import Expr
 from tondo.features.naming import checked_column, checked_name, checked_table, did_you_mean
 from tondo.features.outside.places import Outside
-from tondo.features.reading.format import Format
+from tondo.features.reading.format import BY_COLUMN, SERIAL, Format
 from tondo.features.stream.topics.place import SCHEME, topic_place
 
 if TYPE_CHECKING:
@@ -103,7 +103,10 @@ class Source(ByValue):
 
     ``times``, ``dates``, ``decimal`` and ``encoding`` say how rows are written, where the data does
     not: the zone of times without one (Europe/Berlin), whether 01/02/2025 is day-first or
-    month-first, the decimal sign, and the encoding of text files.
+    month-first, the decimal sign, and the encoding of text files. ``sheet`` is the sheet of
+    workbooks. ``units`` has the sign beside the numbers of a column, such as ``{"amount": "$"}``.
+    ``read_as`` has texts that stand for others or for null, such as ``{"city": {"PARIS": "Paris",
+    "?": None}}``. ``optional`` lists columns that a file may lack.
     """
 
     name: str
@@ -130,6 +133,10 @@ class Source(ByValue):
     topic: str | None = None
     expect: Expect | Mapping[str, Expr] | None = None
     joins: Sequence[FeatureView | ViewRole] | None = None
+    sheet: str | None = None
+    units: Mapping[str, str] | None = None
+    read_as: Mapping[str, Mapping[str, str | None]] | None = None
+    optional: Sequence[str] | None = None
     joined: Mapping[str, DType] = field(init=False, compare=False, default=FrozenMap())
 
     def __post_init__(self) -> None:
@@ -151,14 +158,33 @@ class Source(ByValue):
         self._check_times()
         for name in set(self.named_columns) - _ADDED:
             checked_column(f"source {self.name!r}", name)
-        try:
-            _ = self.format
-        except BadInput as error:
-            raise DefinitionError(f"source {self.name!r}: {error.what}", error.hint) from None
+        self._set_format()
         self._set_expect()
         self._set_joins()
         if self.schema is not None:
             self._set_schema(self.schema)
+
+    def _set_format(self) -> None:
+        place = f"source {self.name!r}"
+        try:
+            format = self.format
+        except BadInput as error:
+            raise DefinitionError(f"{place}: {error.what}", error.hint) from None
+        set_fields(self, **{name: getattr(format, name) for name in BY_COLUMN})
+        for name, value in format.given().items():
+            is_for_files = name in (*BY_COLUMN, "sheet") or (name, value) == ("dates", SERIAL)
+            if is_for_files and self.at is not None:
+                raise DefinitionError(
+                    f"{place}: {name}={value!r} is for files that are loaded into the lake",
+                    f"Leave out {name}=, or use a lake table.",
+                )
+        for option in BY_COLUMN:
+            for name in getattr(self, option) or ():
+                if isinstance(self.schema, Mapping) and name not in self.schema:
+                    raise DefinitionError(
+                        f"{place}: {option}= names {name!r}, which is not in its schema",
+                        did_you_mean(name, map(str, self.schema), "columns"),
+                    )
 
     def _set_table(self) -> None:
         if self.at is None:
@@ -322,7 +348,16 @@ class Source(ByValue):
     @property
     def format(self) -> Format:
         """The format options that the definition sets."""
-        return Format(self.times, self.dates, self.decimal, self.encoding)
+        return Format(
+            times=self.times,
+            dates=self.dates,
+            decimal=self.decimal,
+            encoding=self.encoding,
+            sheet=self.sheet,
+            units=self.units,
+            read_as=self.read_as,
+            optional=self.optional,
+        )
 
     @property
     def columns(self) -> dict[str, DType]:

@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 
 from tondo.features.dtypes import DType, as_dtype, element_of, to_arrow
 from tondo.features.errors import BadInput
+from tondo.features.reading.cells import corrected, without_unit
 from tondo.features.reading.column import BadColumn, Column
 from tondo.features.reading.numbers import HINTS, bools, floats, ints
 from tondo.features.reading.times import (
@@ -38,7 +39,7 @@ def cast_column(
 
     ``values`` is an Arrow array or a list of JSON values.
     """
-    converted = _converted(column, values, dtype)
+    converted = _converted(column, corrected(column, values), dtype)
     return within_calendar(column, converted) if dtype == "time" else converted
 
 
@@ -76,6 +77,29 @@ def _same(column: Column, values: pa.Array, dtype: DType) -> pa.Array:
         return as_dtype(values, dtype)
     except BadInput as error:
         raise column.refused(f": {error.what}", HINTS[dtype]) from None
+
+
+def _floats_of_text(column: Column, values: pa.Array) -> pa.Array:
+    """Parses floats with the column's unit. 12% is 0.12, as in a spreadsheet."""
+    texts, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
+    if unit is None:
+        return floats(column, texts)
+    numbers = floats(column, without_unit(texts, unit))
+    if unit != "%":
+        return numbers
+    # Moving the decimal point gives the float that the fraction would have; dividing does not.
+    digits = pc.cast(numbers, pa.string())
+    is_plain = pc.match_substring_regex(digits, r"^-?[\d.]+$")
+    moved = pc.binary_join_element_wise(pc.if_else(is_plain, digits, "0"), "e-2", "")
+    shares = pc.if_else(is_plain, pc.cast(moved, pa.float64()), pc.divide(numbers, 100.0))
+    return pc.if_else(pc.match_substring(texts, "%"), shares, numbers)
+
+
+def _ints_of_text(column: Column, values: pa.Array) -> pa.Array:
+    texts, unit = pc.cast(values, pa.string()), (column.format.units or {}).get(column.name)
+    if unit == "%":
+        raise column.refused(" has percentages, which are fractions", "Declare it as float.")
+    return ints(column, texts if unit is None else without_unit(texts, unit))
 
 
 def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
@@ -125,8 +149,8 @@ def _text_of_bytes(column: Column, values: pa.Array) -> pa.Array:
 
 CASTS: Mapping[tuple[str, DType], Cast] = {
     ("text", "bool"): lambda c, v: bools(c, pc.cast(v, pa.string())),
-    ("text", "float"): lambda c, v: floats(c, pc.cast(v, pa.string())),
-    ("text", "int"): lambda c, v: ints(c, pc.cast(v, pa.string())),
+    ("text", "float"): _floats_of_text,
+    ("text", "int"): _ints_of_text,
     ("text", "str"): lambda c, v: pc.cast(v, pa.string()),
     ("text", "time"): lambda c, v: times_of_text(c, pc.cast(v, pa.string())),
     ("bool", "bool"): lambda c, v: v,
@@ -194,7 +218,7 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
         return _json_nested(column, values, dtype)
     kinds = {type(value) for value in values} - {type(None)}
     if kinds <= {str}:
-        return cast_column(column, pa.array(values, pa.string()), dtype)
+        return _converted(column, pa.array(values, pa.string()), dtype)
     if not kinds <= _JSON[dtype]:
         wrong = kinds - _JSON[dtype]
         row = next(row for row, value in enumerate(values) if type(value) in wrong)

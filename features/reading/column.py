@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -17,12 +17,19 @@ UNCLEAR = "?"
 
 
 class BadColumn(BadInput):
-    """A column cannot be converted to its declared type. ``column`` is its name in the source."""
+    """A column cannot be converted to its declared type.
 
-    def __init__(self, what: str, hint: str = "", column: str = "") -> None:
+    ``column`` is its name in the source. ``index`` is the position of the value to blame, if
+    there is one, among those that were converted.
+    """
+
+    def __init__(
+        self, what: str, hint: str = "", column: str = "", index: int | None = None
+    ) -> None:
         super().__init__(what, hint)
-        self.args = (what, hint, column)
+        self.args = (what, hint, column, index)
         self.column = column
+        self.index = index
 
 
 class Unclear(BadColumn):
@@ -31,9 +38,13 @@ class Unclear(BadColumn):
 
 @dataclass(slots=True)
 class Remarks:
-    """Decisions about values that were read, with the number of rows affected by each."""
+    """Decisions about values that were read, with the number of rows affected by each.
+
+    ``sentences`` are complete remarks, such as those about rows that were left out.
+    """
 
     counts: Counter[str] = field(default_factory=Counter)
+    sentences: list[str] = field(default_factory=list)
 
     def add(self, what: str, rows: int) -> None:
         """Adds to the number of rows affected by a decision."""
@@ -41,11 +52,12 @@ class Remarks:
             self.counts[what] += rows
 
     def __add__(self, other: Remarks) -> Remarks:
-        return Remarks(self.counts + other.counts)
+        return Remarks(self.counts + other.counts, self.sentences + other.sentences)
 
     def texts(self) -> tuple[str, ...]:
         """One sentence for each decision."""
-        return tuple(f"{what} in {rows:,} of the rows" for what, rows in self.counts.items())
+        counted = (f"{what} in {rows:,} of the rows" for what, rows in self.counts.items())
+        return (*dict.fromkeys(self.sentences), *counted)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +66,7 @@ class Column:
 
     ``decimal`` is the decimal sign of numbers in text. If it is None, a point is the decimal sign,
     and numbers with a comma are refused unless they are unambiguous. If it is UNCLEAR, numbers such
-    as 1.280 are refused, too.
+    as 1.280 are refused, too. ``row_numbers`` is explained at ``Piece``.
     """
 
     file: str
@@ -63,6 +75,7 @@ class Column:
     format: Format = field(default_factory=Format)
     decimal: str | None = None
     remarks: Remarks = field(default_factory=Remarks)
+    row_numbers: Sequence[int] | None = None
 
     def __str__(self) -> str:
         return f"{self.file}, column {self.name!r}"
@@ -77,14 +90,17 @@ class Column:
 
     def refused_row(self, row: int, why: str, hint: str) -> BadColumn:
         """An error about a row, counted from 0, whose value cannot be shown."""
-        return self.refused(f"{self._row(row)}: {why}", hint)
+        return BadColumn(f"{self}{self._row(row)}: {why}", hint, self.name, row)
 
     def unclear(self, row: int | None, why: str, hint: str) -> Unclear:
         """An error about an ambiguous value, or about the whole column if ``row`` is None."""
         place = "" if row is None else self._row(row)
-        return Unclear(f"{self}{place}: {why}", hint, self.name)
+        return Unclear(f"{self}{place}: {why}", hint, self.name, row)
 
     def _row(self, row: int) -> str:
+        # Elements of lists are converted together, and may be more than the rows.
+        if self.row_numbers is not None and row < len(self.row_numbers):
+            return f", row {self.row_numbers[row]}"
         return f", row {self.first_row + row}"
 
     def first_bad(self, values: pa.Array, convert: Callable[[pa.Array], Any]) -> int:

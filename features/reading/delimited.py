@@ -6,8 +6,9 @@ import csv as python_csv
 import io
 import itertools
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 import pyarrow as pa
 import pyarrow.csv as csv
@@ -21,6 +22,7 @@ from tondo.features.reading.encodings import (
     sample_of,
     wrong_encoding,
 )
+from tondo.features.reading.extra_rows import ExtraRow, kind_of_line
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import LaidOut, layout_of
@@ -30,6 +32,11 @@ _BLOCK_BYTES = 32 << 20
 _NULLS = ["", "\\N"]
 _SLOW_ROWS = 50_000
 _WIDTH = re.compile(r"Row #(?P<row>\d+): Expected \d+ columns, got (?P<fields>\d+)")
+Clean = Callable[[Iterable[bytes]], Iterable[bytes]]
+
+
+class _OtherWidth(BadInput):
+    """A line has more or fewer fields than the header."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,16 +57,70 @@ class Delimited(LaidOut):
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """The rows with these columns."""
-        read, first = self._slowly if self.layout.spaced else self._by_arrow, 1
-        for columns in read([self.names.index(name) for name in names]):
-            yield self.piece(names, columns, first)
+        lines: list[ExtraRow] = []
+        first = 1
+        for columns in self._batches(names, lines):
+            yield self.piece(names, columns, first, lines)
             first += len(columns[0])
+            lines.clear()
 
-    def _by_arrow(self, places: Sequence[int]) -> Iterator[list[pa.Array]]:
+    def _batches(self, names: Sequence[str], lines: list[ExtraRow]) -> Iterator[list[pa.Array]]:
+        """All columns, in batches. Notes and totals of another width are added to ``lines``."""
+        read, done = self._slowly if self.layout.spaced else self._by_arrow, 0
+        try:
+            for columns in read(names, None):
+                yield columns
+                done += len(columns[0])
+        except _OtherWidth:
+            # Looking at every line is slow, so it is only done for the files that need it.
+            try:
+                for columns in read(names, partial(self._without_notes, lines)):
+                    if done < len(columns[0]):
+                        yield [column[done:] for column in columns]
+                    done = max(0, done - len(columns[0]))
+            except _OtherWidth as error:
+                raise BadInput(error.what, error.hint) from None
+
+    def _without_notes(self, left_out: list[ExtraRow], lines: Iterable[bytes]) -> Iterator[bytes]:
+        """Replaces notes and totals that do not have the table's width with empty rows."""
+        separator = self.layout.separator
+        empty = f"{separator * (len(self.names) - 1)}\n".encode()
+        waiting: list[tuple[int, bytes, list[str]]] = []
+
+        def judged(*, is_at_end: bool) -> Iterator[bytes]:
+            for number, line, cells in waiting:
+                text = next(filter(None, map(str.strip, cells)), "")
+                # A last line without its end may be what is left of a row.
+                is_whole = is_at_end and line.endswith(b"\n")
+                if text and (kind := kind_of_line(cells, is_at_end=is_whole)):
+                    left_out.append(ExtraRow(f"line {number}", kind, text))
+                    yield empty
+                else:
+                    yield line
+            waiting.clear()
+
+        is_quoted = False
+        for number, line in enumerate(lines, 1):
+            was_quoted, is_quoted = is_quoted, is_quoted ^ self._toggles_quotes(line)
+            if number > self.layout.lines and not (was_quoted or is_quoted):
+                text = line.decode(errors="replace").replace("\r", "")
+                cells = next(python_csv.reader([text], delimiter=separator), [])
+                if len(cells) != len(self.names):
+                    waiting.append((number, line, cells))
+                    continue
+            yield from judged(is_at_end=False)
+            yield line
+        yield from judged(is_at_end=True)
+
+    def _toggles_quotes(self, line: bytes) -> bool:
+        return (line.count(b'"') - line.count(b'\\"') * self.layout.escaped) % 2 == 1
+
+    def _by_arrow(self, names: Sequence[str], clean: Clean | None) -> Iterator[list[pa.Array]]:
         columns = [str(place) for place in range(len(self.names))]
+        # Other columns only help to recognize totals, so their encoding does not matter.
+        types = [pa.string() if name in names else pa.binary() for name in self.names]
         options = csv.ConvertOptions(
-            column_types=dict.fromkeys(columns, pa.string()),
-            include_columns=[columns[place] for place in places],
+            column_types=dict(zip(columns, types, strict=True)),
             null_values=_NULLS,
             strings_can_be_null=True,
             quoted_strings_can_be_null=False,
@@ -75,7 +136,8 @@ class Delimited(LaidOut):
             escape_char="\\" if self.layout.escaped else False,
             newlines_in_values=True,
         )
-        clean = self._cleaned if self.layout.has_blank or self.layout.escaped else None
+        if self.layout.has_blank or self.layout.escaped:
+            clean = partial(self._cleaned, clean or iter)
         try:
             with plain_text(self.file, self.encoding, clean) as text:
                 for batch in csv.open_csv(text, reading, parsing, options):
@@ -84,7 +146,7 @@ class Delimited(LaidOut):
             if "Empty CSV file" not in str(error):
                 raise self._damaged(error) from None
 
-    def _cleaned(self, lines: Iterable[bytes]) -> Iterator[bytes]:
+    def _cleaned(self, before: Clean, lines: Iterable[bytes]) -> Iterator[bytes]:
         """Removes lines that consist of spaces, except above the header and inside quotes.
 
         If backslashes escape, it also removes ``\\N`` (null), which Arrow would read as N.
@@ -92,15 +154,17 @@ class Delimited(LaidOut):
         between = re.escape(self.layout.separator).encode()
         null = re.compile(rb"(?:^|(?<=" + between + rb"))\\N(?=" + between + rb"|\r?\n|$)")
         is_quoted = False
-        for number, line in enumerate(lines):
+        for number, line in enumerate(before(lines)):
             is_kept = number < self.layout.lines or is_quoted
             if is_kept or line.strip(b" \r\n") or not line.startswith(b" "):
                 yield null.sub(b"", line) if self.layout.escaped else line
-            is_quoted ^= (line.count(b'"') - line.count(b'\\"') * self.layout.escaped) % 2 == 1
+            is_quoted ^= self._toggles_quotes(line)
 
-    def _slowly(self, places: Sequence[int]) -> Iterator[list[pa.Array]]:
+    def _slowly(self, names: Sequence[str], clean: Clean | None) -> Iterator[list[pa.Array]]:
         """Reads row by row with Python's csv, as Arrow does not skip spaces after separators."""
-        with open_text(self.file, self.encoding) as text:
+        places = range(len(self.names))
+        opened = partial(plain_text, clean=clean) if clean else open_text
+        with opened(self.file, self.encoding) as text:
             lines = io.TextIOWrapper(io.BufferedReader(text), "utf-8", newline="")
             for _ in range(self.layout.lines):
                 lines.readline()
@@ -129,7 +193,7 @@ class Delimited(LaidOut):
 
 def _other_width(file: Delimited, row: int, fields: int) -> BadInput:
     width = "1 field" if fields == 1 else f"{fields} fields"
-    return BadInput(
+    return _OtherWidth(
         f"{file.file.name}, row {row}: {width} instead of {len(file.names)}",
         "Put a value that contains the separator in quotes, and remove lines that are not rows.",
     )

@@ -4,16 +4,27 @@ from __future__ import annotations
 
 import codecs
 import zoneinfo
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
+from typing import Any
 
 from tondo.features.errors import BadInput
+from tondo.features.frozen import FrozenMap
 from tondo.features.naming import did_you_mean
 
 UNITS = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 """The units of numeric times since 1970, and how many of them a second has."""
-DATES = ("day-first", "month-first")
+ORDERS = ("day-first", "month-first", "year-first")
+SERIAL = "serial"
+"""Dates as spreadsheets store them: the number of days since 30 December 1899."""
+DATES = (*ORDERS, SERIAL)
 DECIMALS = (".", ",")
+BY_COLUMN = {
+    "units": '{"amount": "$"}',
+    "read_as": '{"amount": {"unknown": None}, "city": {"PARIS": "Paris"}}',
+    "optional": '["coupon"]',
+}
+"""The options that name columns, each with an example."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,9 +32,15 @@ class Format:
     """Format options for data; None means that an option is not set.
 
     ``times`` is the time zone of times without one, such as Europe/Berlin, or the unit of numeric
-    times. ``dates`` is the order of day and month in dates such as 01/02/2025, ``decimal`` the
-    decimal sign of numbers in text, ``encoding`` the encoding of a text file, and ``sheet`` the
-    sheet of a workbook. Raises BadInput for an invalid value.
+    times. ``dates`` is the order of the parts of dates such as 01/02/25, or ``serial`` for a
+    spreadsheet's day numbers. ``decimal`` is the decimal sign of numbers in text, ``encoding`` the
+    encoding of a text file, and ``sheet`` the sheet of a workbook.
+
+    The other options are by column. ``units`` has the sign that is written beside numbers, such as
+    ``$`` or ``%``. ``read_as`` has texts that stand for another text, or for None. ``optional``
+    lists the columns that a file may lack.
+
+    Raises BadInput for an invalid value.
     """
 
     times: str | None = None
@@ -31,12 +48,16 @@ class Format:
     decimal: str | None = None
     encoding: str | None = None
     sheet: str | None = None
+    units: Mapping[str, str] | None = None
+    read_as: Mapping[str, Mapping[str, str | None]] | None = None
+    optional: Sequence[str] | None = None
 
     def __post_init__(self) -> None:
-        for part in fields(self):
-            value = getattr(self, part.name)
-            if value is not None and not isinstance(value, str):
-                raise BadInput(f"{part.name}={value!r} is not text", "Write it in quotes.")
+        for name, value in self.given().items():
+            if name in BY_COLUMN:
+                object.__setattr__(self, name, _checked(name, value))
+            elif not isinstance(value, str):
+                raise BadInput(f"{name}={value!r} is not text", "Write it in quotes.")
         if self.times is not None and self.times not in UNITS:
             _check_zone(self.times)
         _check_choice("dates", self.dates, DATES)
@@ -59,10 +80,30 @@ class Format:
         """This format, with the options of ``other`` where it sets none."""
         return replace(other, **self.given())
 
-    def given(self) -> Mapping[str, str]:
+    def given(self) -> Mapping[str, Any]:
         """The options that are set."""
         parts = ((part.name, getattr(self, part.name)) for part in fields(self))
         return {name: value for name, value in parts if value is not None}
+
+
+def _checked(name: str, value: Any) -> Any:
+    """An immutable copy of an option that names columns; None if it is empty."""
+    if name == "optional":
+        if isinstance(value, (list, tuple)) and all(isinstance(each, str) for each in value):
+            return tuple(value) or None
+    elif name == "units":
+        if _is_mapping(value, str) and all(value.values()):
+            return FrozenMap(value) or None
+    elif _is_mapping(value, Mapping) and all(_is_mapping(v, str | None) for v in value.values()):
+        return FrozenMap({column: FrozenMap(texts) for column, texts in value.items()}) or None
+    raise BadInput(f"{name}={value!r} is not valid", f"Write it like {name}={BY_COLUMN[name]}.")
+
+
+def _is_mapping(value: Any, kind: Any) -> bool:
+    """Whether the value maps texts to values of a kind."""
+    return isinstance(value, Mapping) and all(
+        isinstance(key, str) and isinstance(each, kind) for key, each in value.items()
+    )
 
 
 def _check_zone(name: str) -> None:

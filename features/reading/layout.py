@@ -10,13 +10,13 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
 
+import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import UNCLEAR
+from tondo.features.reading.extra_rows import ExtraRow, described, extra_rows
 from tondo.features.reading.names import plain
 from tondo.features.reading.numbers import decimal_sign
 from tondo.features.reading.piece import Piece, Reader
@@ -56,15 +56,29 @@ class LaidOut(Reader):
 
     layout: Layout = field(kw_only=True)
 
-    def piece(self, names: Sequence[str], columns: Sequence[pa.Array], first_row: int = 1) -> Piece:
-        """A piece of the given rows, without rows that are completely empty."""
-        blank: Any = True
-        for column in columns:
-            blank = pc.and_(blank, column.is_null())
-        if pc.any(blank).as_py():
-            columns = [column.filter(pc.invert(blank)) for column in columns]
-        values = dict(zip(names, columns, strict=True))
-        return Piece(values, len(columns[0]), first_row, self.layout.decimal)
+    def piece(
+        self,
+        names: Sequence[str],
+        columns: Sequence[pa.Array],
+        first_row: int = 1,
+        lines: Sequence[ExtraRow] = (),
+    ) -> Piece:
+        """The named ones of all of the file's columns, without rows that are empty or not data.
+
+        ``lines`` were left out before, and are reported together with those rows.
+        """
+        values = {name: columns[self.names.index(name)] for name in names}
+        extra = extra_rows(self.names, columns, first_row, self.layout.decimal)
+        remarks = tuple(described(self.file.name, [*extra.values(), *lines]))
+        kept = np.zeros(len(columns[0]), np.bool_)
+        for column in values.values():
+            kept |= column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
+        kept[list(extra)] = False
+        numbers = None
+        if not kept.all():
+            values = {name: column.filter(pa.array(kept)) for name, column in values.items()}
+            numbers = (np.flatnonzero(kept) + first_row).tolist()
+        return Piece(values, int(kept.sum()), first_row, self.layout.decimal, numbers, remarks)
 
 
 def layout_of(text: str, columns: Mapping[str, DType], decimal: str | None = None) -> Layout:

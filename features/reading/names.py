@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -22,7 +23,9 @@ def matched(place: str, columns: Iterable[str], there: Sequence[str]) -> dict[st
     """
     alike: dict[str, list[str]] = {}
     for name in there:
-        alike.setdefault(plain(name), []).append(name)
+        # macOS stores accents as characters of their own.
+        for spelling in {plain(name), plain(unicodedata.normalize("NFC", name))}:
+            alike.setdefault(spelling, []).append(name)
     names = {}
     for name in columns:
         exact, similar = there.count(name), alike.get(plain(name), [])

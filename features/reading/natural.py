@@ -23,6 +23,8 @@ Programs write a number with a single digit before the exponent: 1.2e6.
 _SPACED = r"^\s|\s$"
 _LONG = r"^-?\d{16,}$"
 """Whole numbers with more digits than a float can represent."""
+CODES = f"{_CODE}|{_LONG}"
+"""Text that looks like a number, but is an id."""
 _NO_FLOAT = f"{_CODE}|{_SPACED}|{_LONG}"
 Cast = Callable[[Column, pa.Array], pa.Array | None]
 
@@ -141,7 +143,7 @@ def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
         return natural, why
     for dtype, read in (("float", floats), ("time", times_of_text)):
         # Ids are no numbers, although they look like them.
-        if dtype == "float" and pc.any(pc.match_substring_regex(texts, f"{_CODE}|{_LONG}")).as_py():
+        if dtype == "float" and pc.any(pc.match_substring_regex(texts, CODES)).as_py():
             continue
         try:
             read(column, texts)

@@ -5,6 +5,7 @@ Ambiguous numbers are refused: 1,280 may mean 1280 or 1.28, unless the decimal s
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Iterable
 
@@ -15,6 +16,22 @@ from tondo.features.reading.column import UNCLEAR, Column
 
 MISSING = pa.array(["", "NA", "N/A", "n/a", "null", "NULL", "None", "\\N", "#N/A"])
 """Text for missing numbers, booleans and times. In text columns these are ordinary words."""
+PLACEHOLDERS = frozenset(
+    {"-", "--", "---", "\u2013", "\u2014", "?", "??", ".", "..", "...", "n/a", "n.a.", "n/d"}
+    | {"#n/a", "#div/0!", "#value!", "#ref!", "#name?", "#num!", "#null!", "#error!", "\\n"}
+    | {"#nv", "#wert!", "null", "(null)", "<null>", "<na>", "(blank)", "nan", "nat"}
+)
+"""What people and spreadsheets put in a cell that has no value, in lower case."""
+CURRENCIES = (
+    r"(?:US|AU?|CA?|NZ|HK|R|S)?\$|[€£¥₹₩₽₺₪฿]|zł|Kč|kr\.?|Rs\.?"
+    r"|USD|EUR|GBP|JPY|CHF|CAD|AUD|CNY|INR|SEK|NOK|DKK|PLN|BRL|MXN"
+)
+UNIT_NAMES = r"[mk]?g|lbs?|oz|[mck]?m|mi|ft|m[²³]|km/h|mph|m?[lL]|ms|sec|min|h|kWh?|[kKMGT]B|°[CF]?"
+WITH_UNIT = re.compile(
+    rf"\s*[-+(\u2212]?\s*(?P<before>{CURRENCIES})?\s*-?(?P<number>\d(?:[\d.,'\s]*\d)?)"
+    rf"\s*(?P<after>{CURRENCIES}|%|{UNIT_NAMES}|(?<=\s)[^\W\d_]+)?\)?\s*"
+)
+"""A number, which may have a currency before it or a unit after it."""
 _FIRST_ROWS = 100
 _NOT_A_NUMBER = pa.array(["NaN", "nan", "NAN"])
 _SPECIAL = r"[+-]?(?:inf|infinity|nan)"
@@ -73,9 +90,26 @@ def decimal_sign(numbers: Iterable[str], whole: Iterable[str] = ()) -> str | Non
 
     ``whole`` are numbers without a fraction.
     """
-    shown = {sign for n in numbers for sign, form in _PROVES.items() if form.fullmatch(n.strip())}
-    shown |= {sign for n in whole for sign, form in _WHOLE.items() if form.fullmatch(n.strip())}
+    numbers, whole = [n.strip() for n in numbers], [n.strip() for n in whole]
+    shown = _shown(numbers, whole) or _shown(_bare(numbers), _bare(whole))
     return shown.pop() if len(shown) == 1 else None
+
+
+def _shown(numbers: Iterable[str], whole: Iterable[str]) -> set[str]:
+    shown = {sign for n in numbers for sign, form in _PROVES.items() if form.fullmatch(n)}
+    return shown | {sign for n in whole for sign, form in _WHOLE.items() if form.fullmatch(n)}
+
+
+def _bare(texts: Iterable[str]) -> list[str]:
+    """The numbers that have a unit, without it."""
+    matches = (WITH_UNIT.fullmatch(text) for text in texts if "." in text or "," in text)
+    return [match["number"] for match in matches if match and (match["before"] or match["after"])]
+
+
+def unit_of(text: str) -> str:
+    """The currency or unit that is written beside a number, or ""."""
+    match = WITH_UNIT.fullmatch(text)
+    return (match and (match["before"] or match["after"])) or ""
 
 
 def floats(column: Column, texts: pa.Array) -> pa.Array:
@@ -123,7 +157,9 @@ def blanked(texts: pa.Array, words: pa.Array) -> pa.Array:
 def _numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataType) -> pa.Array:
     sign = "" if column.decimal in (None, UNCLEAR) else column.decimal
     forms = (_FLOATS if dtype == "float" else _INTS)[sign]
-    numbers = tidy(texts)
+    numbers = pc.replace_substring(tidy(texts), "\u2212", "-")
+    # Accounts have negative amounts in brackets. Without cents, it may be a footnote or a code.
+    numbers = pc.replace_substring_regex(numbers, r"^\((\d[\d.,]*[.,]\d\d)\)$", r"-\1")
     allowed = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{forms}))$")
     if column.decimal == UNCLEAR:
         allowed = pc.and_(allowed, pc.invert(_matches(numbers, _TWO_READINGS)))
@@ -160,6 +196,10 @@ def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> No
     if fitting:
         known = f", as the decimal sign is {column.decimal!r}" if column.decimal in _WHOLE else ""
         raise column.bad_value(bad, text, f"is not {dtype}{known}", f"Use --decimal {fitting[0]}")
+    if forms and (unit := unit_of(text)):
+        option = json.dumps({column.name: unit}, ensure_ascii=False)
+        hint = f"Write a number without {unit}, or add units={option} to the source if all have it."
+        raise column.bad_value(bad, text, f"is not {dtype}", hint)
     raise column.bad_value(bad, text, f"is not {dtype}", HINTS[dtype])
 
 

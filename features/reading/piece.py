@@ -31,13 +31,16 @@ class Piece:
     """Some rows of a file, in the file's own types.
 
     ``first_row`` counts from 1. Columns are Arrow arrays or lists of JSON values. ``decimal`` is
-    the decimal sign of numbers in text, as explained at ``Column``.
+    the decimal sign of numbers in text, as explained at ``Column``. If rows were left out,
+    ``row_numbers`` has the numbers of the remaining ones, and ``remarks`` the reasons.
     """
 
     columns: Mapping[str, Any]
     rows: int
     first_row: int = 1
     decimal: str | None = None
+    row_numbers: Sequence[int] | None = None
+    remarks: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -71,7 +71,8 @@ def preview(
         values = [] if piece is None else piece.columns[there][:SAMPLE_ROWS]
         name = declared_names.get(there, there)
         decimal = None if piece is None else piece.decimal or format.decimal
-        column = Column(file.name, name, 1, format, decimal)
+        numbers = None if piece is None else piece.row_numbers
+        column = Column(file.name, name, 1, format, decimal, row_numbers=numbers)
         if schema is None or name in schema:
             columns.append(_previewed(column, values, declared.get(name), rows))
         else:
@@ -80,7 +81,8 @@ def preview(
     lacking = set(declared).difference(declared_names.values(), twice, file.folders)
     why = "the file does not have it"
     columns += [PreviewColumn(name, None, [], why) for name in declared if name in lacking]
-    return Preview(", ".join(_form(file, reader)), columns)
+    remarks = [text.removeprefix(f"{file.name}: ") for text in piece.remarks] if piece else []
+    return Preview(", ".join([*_form(file, reader), *remarks]), columns)
 
 
 def _previewed(column: Column, values: Any, declared: DType | None, rows: int) -> PreviewColumn:

@@ -73,8 +73,9 @@ class TypedRows:
 
     @property
     def columns(self) -> Collection[str]:
-        """The columns of the schema that the file or its folders have."""
-        return {*self.names, *(name for name in self.file.folders if name in self.schema)}
+        """The columns of the schema that the file or its folders have, or need not have."""
+        others = (*self.file.folders, *(self.format.optional or ()))
+        return {*self.names, *(name for name in others if name in self.schema)}
 
     @property
     def others(self) -> Sequence[str]:
@@ -98,10 +99,11 @@ def typed(
 ) -> pa.Table:
     """Converts some rows to the types of a schema; missing columns are null."""
     place, folders = (file, {}) if isinstance(file, str) else (file.name, file.folders)
+    remarks.sentences += piece.remarks
     arrays = {}
     for name, dtype in schema.items():
         sign = piece.decimal or format.decimal
-        column = Column(place, name, piece.first_row, format, sign, remarks)
+        column = Column(place, name, piece.first_row, format, sign, remarks, piece.row_numbers)
         if name in names:
             arrays[name] = cast_column(column, piece.columns[names[name]], dtype)
         elif folders.get(name) is not None:
@@ -163,6 +165,7 @@ class WholeFiles:
         for reader in self.files:
             names = _names(reader, self.needed)
             for piece in pieces_of(reader, list(names.values())):
+                self.remarks.sentences += piece.remarks
                 columns = [self._column(reader.file, piece, names, field) for field in self.schema]
                 yield pa.Table.from_arrays(columns, schema=self.schema)
 
@@ -170,7 +173,15 @@ class WholeFiles:
         self, file: DataFile, piece: Piece, names: Mapping[str, str], field: pa.Field
     ) -> pa.Array:
         sign = piece.decimal or self.format.decimal
-        column = Column(file.name, field.name, piece.first_row, self.format, sign, self.remarks)
+        column = Column(
+            file.name,
+            field.name,
+            piece.first_row,
+            self.format,
+            sign,
+            self.remarks,
+            piece.row_numbers,
+        )
         if field.name in names:
             return _cast(column, piece.columns[names[field.name]], field, self.needed)
         if file.folders.get(field.name) is None:

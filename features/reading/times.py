@@ -16,9 +16,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.dtypes import SCALARS, as_dtype
+from tondo.features.reading.cells import replaced
 from tondo.features.reading.column import Column
-from tondo.features.reading.format import UNITS
+from tondo.features.reading.format import SERIAL, UNITS
 from tondo.features.reading.numbers import HINTS, strict_cast, tidy
+from tondo.features.reading.spelled_dates import PIVOT, respelled
 
 Parts = dict[str, pa.Array]
 UTC = SCALARS["time"]
@@ -28,7 +30,11 @@ _ZONE_HINT = (
 )
 _ORDER_HINT = "Say which comes first with --dates day-first or --dates month-first."
 _CALENDAR_HINT = "Leave it empty if it is not known. --times names the unit of numbers."
-_UNIT_HINT = "Name their unit with --times s, ms, us or ns."
+_SHORT_HINT = "Say which comes first with --dates day-first, month-first or year-first."
+_UNIT_HINT = (
+    "Name their unit with --times s, ms, us or ns. For a spreadsheet's day numbers, use --dates "
+    "serial."
+)
 
 _CLOCK = r"(?P<hour>\d{1,2}):(?P<minute>\d{2})(?::(?P<second>\d{2})(?:[.,](?P<part>\d+))?)?"
 _ZONE = r"(?P<zone>[zZ]|UTC|GMT|[+-]\d{2}(?::?\d{2})?)"
@@ -38,7 +44,9 @@ _FORMS = {
     "day-first": rf"^(?P<day>\d{{1,2}})[-/.](?P<month>\d{{1,2}})[-/.](?P<year>\d{{4}}){_REST}",
     "month-first": rf"^(?P<month>\d{{1,2}})[-/.](?P<day>\d{{1,2}})[-/.](?P<year>\d{{4}}){_REST}",
 }
-_TURNED = re.compile(r"\d{1,2}[-/.]\d{1,2}[-/.]\d{4}\b.*")
+_TURNED = re.compile(r"\d{1,2}[-/.]\d{1,2}[-/.](?P<year>\d{4}|\d{2})\b.*")
+_SERIAL_OF_1970, _FIRST_SERIAL, _LAST_SERIAL = 25_569, 61, 2_958_466
+"""Day numbers of spreadsheets. Excel and others disagree about those before March 1900."""
 _FAR = pa.scalar(datetime(2038, 1, 1), LOCAL)  # noqa: DTZ001  a local time
 _FIRST, _LAST = -62_135_596_800_000_000, 253_402_300_799_999_999
 """The first and the last microsecond of the years 1 to 9999, since 1970."""
@@ -55,19 +63,23 @@ _EARLIEST, _LATEST = 100_000_000, 4_200_000_000
 
 
 def times_of_text(column: Column, texts: pa.Array) -> pa.Array:
-    """Parses ISO 8601, dates in the format's order of day and month, and numbers since 1970."""
+    """Parses ISO 8601, dates with the names of months or in the format's order, and numbers."""
     if (instants := strict_cast(texts, UTC)) is not None:
         return instants
     plain = tidy(texts)
-    for form, kind in ((r"^-?\d{1,18}$", pa.int64()), (r"^-?\d{1,15}\.\d+$", pa.float64())):
-        if pc.all(pc.match_substring_regex(plain, form)).as_py():
-            return times_of_numbers(column, pc.cast(plain, kind))
+    if pc.all(pc.match_substring_regex(plain, r"^-?\d{1,18}$")).as_py():
+        return times_of_numbers(column, pc.cast(plain, pa.int64()))
+    numbers = pc.replace_substring(plain, ",", ".") if column.decimal == "," else plain
+    if pc.all(pc.match_substring_regex(numbers, r"^-?\d{1,15}(?:\.\d+)?$")).as_py():
+        return times_of_numbers(column, pc.cast(numbers, pa.float64()))
     return _of_parts(column, texts, pc.replace_substring_regex(plain, *_BASIC))
 
 
 def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts numbers since 1970. Their unit is set in the format, or recognized by their size."""
     present = numbers.drop_null().to_numpy(zero_copy_only=False)
+    if column.format.dates == SERIAL and len(present) and np.median(present) < _LAST_SERIAL:
+        return _of_serials(column, numbers)
     unit = column.format.unit or _unit_of(present)
     if unit is None and (written := _written_out(numbers)) is not None:
         if column.format.zone is None:
@@ -91,6 +103,17 @@ def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     else:
         micros = filled * factor if factor else np.floor_divide(filled, 1_000)
     return pa.array(micros, mask=numbers.is_null().to_numpy(zero_copy_only=False)).cast(UTC)
+
+
+def _of_serials(column: Column, numbers: pa.Array) -> pa.Array:
+    """Converts a spreadsheet's day numbers to the nearest second, as their digits are limited."""
+    fits = pc.and_(pc.greater_equal(numbers, _FIRST_SERIAL), pc.less(numbers, _LAST_SERIAL))
+    if (bad := pc.index(fits, False).as_py()) >= 0:
+        why = "is not the number of a day"
+        raise column.bad_value(bad, numbers[bad].as_py(), why, "Leave it empty if it is not known.")
+    days = pc.subtract(numbers.cast(pa.float64()), _SERIAL_OF_1970)
+    seconds = pc.round(pc.multiply(days, 86_400)).cast(pa.int64())
+    return times_of_local(column, seconds.cast(pa.timestamp("s")))
 
 
 def within_calendar(column: Column, times: pa.Array) -> pa.Array:
@@ -184,6 +207,9 @@ def _unit_of(numbers: npt.NDArray[Any]) -> str | None:
 def _of_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Array:
     """Times of ``plain``, which are the ``texts`` without what makes no difference."""
     parts = _parts(plain, column.format.dates)
+    if parts["year"].null_count > plain.null_count:
+        plain = _respelled(column, plain, parts["year"].is_null())
+        parts = _parts(plain, column.format.dates)
     local, zones = _local(column, texts, plain, parts), parts["zone"]
     zoned = _shifted(local, pc.if_else(pc.equal(zones, ""), None, zones)).cast(UTC)
     bare = pc.if_else(pc.equal(zones, ""), local, pa.scalar(None, LOCAL))
@@ -195,11 +221,26 @@ def _of_parts(column: Column, texts: pa.Array, plain: pa.Array) -> pa.Array:
     return pc.coalesce(times_of_local(column, bare), zoned)
 
 
+def _respelled(column: Column, texts: pa.Array, is_unread: pa.Array) -> pa.Array:
+    """Rewrites the values in other spellings, such as 1 Jun 2026."""
+    spellings: dict[str, str | None] = {}
+    assumed = 0
+    counts = texts.filter(is_unread).drop_null().value_counts()
+    for text, count in zip(*(part.to_pylist() for part in counts.flatten()), strict=True):
+        spellings[text], is_short = respelled(text, column.format.dates)
+        assumed += count * is_short
+        if spellings[text] == text:
+            break  # the column is refused for this value, however many follow
+    what = f"years of two digits, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
+    column.remarks.add(f"column {column.name!r} has {what}", assumed)
+    return replaced(texts, spellings)
+
+
 def _parts(texts: pa.Array, dates: str | None) -> Parts:
     """The parts of each time as text: year, month, day and so on; null for other text."""
     parts = pc.extract_regex(texts, _FORMS[None])
     by_name = {field.name: pc.struct_field(parts, field.name) for field in parts.type}
-    if dates is None:
+    if dates is None or dates not in _FORMS:
         return by_name
     turned = pc.extract_regex(texts, _FORMS[dates])
     return {n: pc.coalesce(part, pc.struct_field(turned, n)) for n, part in by_name.items()}
@@ -222,7 +263,9 @@ def _local(column: Column, texts: pa.Array, plain: pa.Array, parts: Parts) -> pa
         except pa.ArrowInvalid:
             bad = column.first_bad(written, lambda some: pc.cast(some, LOCAL))
     text = texts[bad].as_py()
-    if column.format.dates is None and _TURNED.fullmatch(text.strip()):
+    if column.format.dates is None and (turned := _TURNED.fullmatch(plain[bad].as_py())):
+        if len(turned["year"]) == 2:
+            raise column.unclear(bad, f"{text!r} can be read in several ways", _SHORT_HINT)
         raise column.unclear(bad, f"{text!r} can be read in two ways", _ORDER_HINT)
     raise column.bad_value(bad, text, "is not time", HINTS["time"])
 

@@ -59,9 +59,13 @@ class SheetRows(LaidOut):
         """Reads all rows at once: a sheet has at most a million."""
         every = _texts(self.file, self.sheet, self.layout.decimal or ".", self.masks)
         rows = list(itertools.islice(every, self.layout.lines, None))
-        places = [self.names.index(name) for name in names]
+        places = range(len(self.names))
         yield self.piece(
-            names, [pa.array([row[p] or None for row in rows], pa.string()) for p in places]
+            names,
+            [
+                pa.array([row[p] or None if p < len(row) else None for row in rows], pa.string())
+                for p in places
+            ],
         )
 
 

@@ -1,0 +1,55 @@
+"""Applies what a source says about the cells of a column: ``read_as`` and ``units``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.reading.column import Column
+
+_SPACES = "[ \u00a0\u202f]*"
+
+
+def corrected(column: Column, values: Any) -> Any:
+    """The values with the replacements of ``read_as``, which only concern text.
+
+    ``values`` is an Arrow array or a list of JSON values.
+    """
+    replacements = (column.format.read_as or {}).get(column.name)
+    if not replacements:
+        return values
+    if isinstance(values, list):
+        return [replacements.get(v, v) if isinstance(v, str) else v for v in values]
+    kind = values.type.value_type if pa.types.is_dictionary(values.type) else values.type
+    if kind not in (pa.string(), pa.large_string(), pa.string_view()):
+        return values
+    texts = values.cast(pa.string())
+    emptied = pa.array([text for text, new in replacements.items() if new is None], pa.string())
+    what = f"column {column.name!r} has values that read_as= turns into null"
+    column.remarks.add(what, pc.sum(pc.is_in(texts, emptied)).as_py() or 0)
+    return replaced(texts, replacements)
+
+
+def replaced(texts: pa.Array, replacements: Mapping[str, str | None]) -> pa.Array:
+    """Replaces whole values."""
+    if not replacements:
+        return texts
+    places = pc.index_in(texts, pa.array(list(replacements), pa.string()))
+    new = pa.array(list(replacements.values()), pa.string()).take(places)
+    return pc.if_else(places.is_valid(), new, texts)
+
+
+def without_unit(texts: pa.Array, unit: str) -> pa.Array:
+    """Removes a unit before or after numbers. ``-$5``, ``$-5`` and ``($5)`` all become -5."""
+    sign = "".join(re.escape(letter) if letter.isascii() else letter for letter in unit)
+    for form, plain in (
+        (r"^\s*\((.*)\)\s*$", r"-\1"),
+        (rf"^\s*([-+\x{{2212}}]?){_SPACES}{sign}{_SPACES}(.)", r"\1\2"),
+        (rf"(\d){_SPACES}{sign}\s*$", r"\1"),
+    ):
+        texts = pc.replace_substring_regex(texts, form, plain)
+    return texts

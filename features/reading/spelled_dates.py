@@ -1,0 +1,101 @@
+"""Rewrites dates as people and other programs spell them, so that the parser of times reads them."""
+
+from __future__ import annotations
+
+import re
+
+PIVOT = 50
+"""Years of two digits are 20xx below this number, and 19xx from it on."""
+_MONTH_NAMES = (
+    "january januar janvier enero gennaio januari janeiro jänner",
+    "february februar février febrero febbraio februari fevereiro",
+    "march märz mrz mars marzo maart mrt março",
+    "april avril abril aprile",
+    "may mai mayo maggio mei maio",
+    "june juni juin junio giugno junho",
+    "july juli juillet julio luglio julho",
+    "august août agosto augustus",
+    "september septembre septiembre settembre setembro",
+    "october oktober octobre octubre ottobre outubro",
+    "november novembre noviembre novembro",
+    "december dezember décembre diciembre dicembre dezembro",
+)
+_MONTHS = {
+    spelling: number
+    for number, names in enumerate(_MONTH_NAMES, 1)
+    for name in names.split()
+    for spelling in (name, name[:4], name[:3])
+    if spelling != "jui"  # juin or juillet
+}
+_WEEKDAY = re.compile(
+    r"^(?:mon|tues?|wed(?:nes)?|thu(?:rs?)?|fri|sat(?:ur)?|sun)(?:day)?\b\.?,? ?"
+    r"|^(?:montag|dienstag|mittwoch|donnerstag|freitag|samstag|sonntag),? "
+)
+_DAY = r"(?P<day>\d{1,2})(?:st|nd|rd|th|er)?"
+_MONTH = r"(?P<month>[^\W\d_]{3,10})\.?"
+_YEAR = r"(?P<year>\d{4}|'?\d\d)"
+_REST = r"(?P<rest>[ ,:t].*)?"
+_WITH_NAMES = tuple(
+    re.compile(form)
+    for form in (
+        rf"{_DAY}(?:\.? | of | de |[-/.])?{_MONTH}(?:,? | de |[-/.])?{_YEAR}{_REST}",
+        rf"{_MONTH}[-/ ]{_DAY}(?:, ?|[-/ ]){_YEAR}(?!:\d\d\b.* \d{{4}}$){_REST}",
+        rf"{_MONTH} {_DAY}(?P<rest> \d\d:.*) (?P<year>\d{{4}})",  # as C's ctime writes it
+        rf"(?P<year>\d{{4}})[-/ ]{_MONTH}[-/ ]{_DAY}{_REST}",
+        rf"{_MONTH},?[-/ ](?P<year>\d{{4}})",
+    )
+)
+_NUMERIC = re.compile(rf"(\d{{1,4}})([-/.])(\d{{1,2}})\2(\d{{4}}|\d{{1,2}}){_REST}")
+_MONTH_ONLY = re.compile(r"((?:19|20)\d\d)-(\d\d)")
+_CLOCK_CHANGES = tuple(
+    (re.compile(form), plain)
+    for form, plain in (
+        (r"^(?:[ ,]+(?:at |um |- )?|[:t])| uhr$| \([^()]*\)$", " "),
+        (r"([ap])\. ?m\.", r"\1m"),
+        (r"^ (\d{1,2}) ?([ap]m)", r" \1:00 \2"),
+        (r"(?:gmt|utc)(?=[+-]\d\d)", ""),
+    )
+)
+
+
+def respelled(text: str, order: str | None) -> tuple[str, bool]:
+    """A time with its date in digits, and whether its century was assumed.
+
+    ``order`` is that of dates such as 01/02/25. Text that is not understood is returned as it is.
+    """
+    plain = _WEEKDAY.sub("", " ".join(text.lower().split()))
+    if match := _MONTH_ONLY.fullmatch(plain):
+        return f"{plain}-01", False
+    if match := _NUMERIC.fullmatch(plain):
+        first, _, middle, last, rest = match.groups()
+        if len(first) == 4 or len(last) == 4:
+            return f"{first}/{middle}/{last}{_clock(rest)}", False
+        if order == "year-first" and len(first) == 2:
+            return f"{_year(first)}/{middle}/{last}{_clock(rest)}", True
+        if order in ("day-first", "month-first") and len(last) == 2:
+            return f"{first}/{middle}/{_year(last)}{_clock(rest)}", True
+    for form in _WITH_NAMES:
+        if (match := form.fullmatch(plain)) and match["month"] in _MONTHS:
+            parts = match.groupdict()
+            year = parts["year"].lstrip("'")
+            date = f"{_year(year)}/{_MONTHS[parts['month']]}/{parts.get('day', 1)}"
+            return f"{date}{_clock(parts.get('rest'))}", len(year) == 2
+    return text, False
+
+
+def is_month(word: str) -> bool:
+    """Whether a word in lower case is the name of a month, or its abbreviation."""
+    return word in _MONTHS
+
+
+def _year(digits: str) -> str:
+    if len(digits) == 4:
+        return digits
+    return f"{20 if int(digits) < PIVOT else 19}{digits}"
+
+
+def _clock(rest: str | None) -> str:
+    text = rest or ""
+    for form, plain in _CLOCK_CHANGES:
+        text = form.sub(plain, text)
+    return text.rstrip().upper()
