@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.app.projects.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
@@ -12,13 +14,16 @@ from tondo.features.durations import DAY, HOUR
 
 def calendar_features(table: Table, time: str) -> dict[str, str]:
     """The parts of the column ``time`` that repeat within the data, as expressions by name."""
-    times = table.columns[time].times
+    zone = table.format.zone or "UTC"
+    instants = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
+    local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
     parts = ["weekday"]
-    if len(np.unique(times // HOUR % 24)) > 1:
+    if len(np.unique(local // HOUR % 24)) > 1:
         parts.append("hour")
-    if times.max() - times.min() > 365 * DAY:
+    if local.max() - local.min() > 365 * DAY:
         parts.append("month")
-    return {part: f"f.query_time().{part}()" for part in parts}
+    moment = "f.query_time()" if zone == "UTC" else f'f.query_time().in_zone("{zone}")'
+    return {part: f"{moment}.{part}()" for part in parts}
 
 
 def calendar_notes(table: Table, time: str) -> Iterator[str]:

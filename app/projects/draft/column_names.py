@@ -6,11 +6,15 @@ import re
 import shlex
 import unicodedata
 from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.naming import did_you_mean
 from tondo.features.reading.names import plain
+
+if TYPE_CHECKING:
+    from tondo.app.projects.draft.tables import Column, Table
 
 
 def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Table, Column]:
@@ -21,7 +25,7 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
     command-line option for hints, such as ``--predict``. Raises BadInput if no column or several
     match, or if the column could not be read.
     """
-    matches = matching_columns(tables, spelling)
+    matches = _matches(tables, spelling)
     if not matches:
         known = [name for table in tables for name in table.columns]
         hint = did_you_mean(plain(spelling.rpartition(".")[2]), known, "columns")
@@ -41,13 +45,13 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
     return table, table.columns[name]
 
 
-def matching_columns(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
+def _matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
     """The columns that match a spelling best, including those that were left out."""
     matches = [
         (distance, table, name)
         for table in tables
         for name in (*table.columns, *table.left_out)
-        for text in _without_table(table, spelling)
+        for text in _without_table(table.name, table.path, spelling)
         if (distance := _distance(text, name, table.headers.get(name, name))) is not None
     ]
     # Each table competes with its own best match: that one table writes Amount and another amount
@@ -62,23 +66,29 @@ def matching_columns(tables: Sequence[Table], spelling: str) -> list[tuple[Table
 def find_table(tables: Sequence[Table], spelling: str) -> Table:
     """The table with this name or file name. Raises BadInput unless exactly one matches."""
     matches = [table for table in tables if table.name == spelling]
-    matches = matches or [table for table in tables if _is_named(table, spelling)]
+    matches = matches or [table for table in tables if _is_named(table.name, table.path, spelling)]
     if len(matches) != 1:
         hint = did_you_mean(spelling, [table.name for table in tables], "tables")
         raise BadInput(f"there is no table {spelling!r}", hint)
     return matches[0]
 
 
-def _without_table(table: Table, spelling: str) -> Iterator[str]:
+def may_name(spelling: str, table: str, path: Path, name: str, header: str) -> bool:
+    """Whether a spelling matches a column of a table that is still being read."""
+    texts = _without_table(table, path, spelling) if spelling else ()
+    return any(_distance(text, name, header) is not None for text in texts)
+
+
+def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
     """What may be the column in a spelling. Names of columns and files can have dots, too."""
     yield spelling
     for dot in re.finditer(r"\.", spelling):
-        if _is_named(table, spelling[: dot.start()]):
+        if _is_named(table, path, spelling[: dot.start()]):
             yield spelling[dot.end() :]
 
 
-def _is_named(table: Table, spelling: str) -> bool:
-    names = (table.name, table.path.name, table.path.name.partition(".")[0])
+def _is_named(table: str, path: Path, spelling: str) -> bool:
+    names = (table, path.name, path.name.partition(".")[0])
     return _folded(spelling) in map(_folded, names)
 
 

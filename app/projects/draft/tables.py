@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import itertools
+import os
 import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -14,19 +14,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.column_names import may_name
+from tondo.app.projects.draft.column_types import IsNamed, table_types
+from tondo.app.projects.draft.findings import NO_VALUES, Finding
+from tondo.app.projects.draft.raw_columns import MOST_ROWS, RawColumn, raw_columns
+from tondo.app.projects.draft.table_files import TableFiles, table_files
 from tondo.features.dtypes import DType
-from tondo.features.reading.column import BadColumn
-from tondo.features.reading.files import COMPRESSED, KINDS, DataFile, data_files
+from tondo.features.reading.column import BadColumn, Remarks, Unclear
+from tondo.features.reading.files import DataFile, is_partition
 from tondo.features.reading.format import Format
-from tondo.features.reading.names import plain
-from tondo.features.reading.preview import preview
 from tondo.features.reading.table import TypedRows
 
-MOST_ROWS = 500_000
-"""The rows of a table that are looked at; its other rows are loaded all the same."""
 SERIES = "series"
 """The key column of a table that has only one series."""
-_NO_ZONE = "has no time zone"
 
 
 @dataclass(frozen=True)
@@ -65,10 +65,11 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """A table of a project, from a file or a folder of files.
+    """A table of a project, from one or more files.
 
     ``left_out`` has the columns that cannot be read, with the reasons. ``zone`` was assumed for
-    times without one.
+    times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
+    the user what was decided while reading, such as leaving out a row of totals.
     """
 
     name: str
@@ -79,6 +80,7 @@ class Table:
     zone: str = ""
     headers: Mapping[str, str] = field(default_factory=dict)
     notes: Sequence[str] = ()
+    files: Sequence[Path] = ()
 
     @property
     def rows(self) -> int:
@@ -91,10 +93,17 @@ class Table:
 
     def copy_to(self, folder: Path) -> None:
         """Copies the table's files into a project's data folder, where ``deploy`` finds them."""
-        if self.path.is_dir():
-            shutil.copytree(self.path, folder / self.name)
-        else:
-            shutil.copyfile(self.path, folder / f"{self.name}{''.join(self.path.suffixes)}")
+        if len(self.files) == 1 and not is_partition(self.files[0].absolute().parent):
+            shutil.copyfile(self.files[0], folder / f"{self.name}{''.join(self.files[0].suffixes)}")
+            return
+        paths = [Path(os.path.abspath(path)) for path in self.files]  # noqa: PTH100  keeps links
+        root = Path(os.path.commonpath([path.parent for path in paths]))
+        while is_partition(root):  # such folders are columns
+            root = root.parent
+        for path in paths:
+            copy = folder / self.name / path.relative_to(root)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(path, copy)
 
     def as_one_series(self) -> Table:
         """The table with a column that has the same text in all rows.
@@ -108,76 +117,117 @@ class Table:
 def read_tables(
     paths: Iterable[Path], format: Format, time: str = "", predict: str = ""
 ) -> list[Table]:
-    """The tables in files; each file of a folder is one, and so is a folder in it.
+    """The tables in files and folders; see ``table_files``.
 
-    Raises NotFound for a missing path, BadInput for files that cannot be read.
+    ``time`` and ``predict`` are the columns that the user named, if any; numbers in the first are
+    read as times. Raises NotFound for a missing path, and BadInput for files that cannot be read or
+    whose values are ambiguous.
     """
-    places = itertools.chain.from_iterable(map(_places, paths))
-    tables = [_read(place, format) for place in places]
-    names = [table.name for table in tables]
+    groups = table_files(paths, format)
+    names = [group.name for group in groups]
     for name in names:
         if names.count(name) > 1:
             raise BadInput(f"two files would become the table {name}", "Rename one of them.")
-    if not tables:
+    if not groups:
         raise BadInput("there are no data files", "Name them with --data.")
-    return tables
+    return [_read(group, format, _naming(group, time), _naming(group, predict)) for group in groups]
 
 
-def _places(path: Path) -> Iterator[Path]:
-    if not path.is_dir() or not any(map(_is_data, path.iterdir())):
-        yield path
-        return
-    for each in sorted(path.iterdir()):
-        if _is_data(each) or (each.is_dir() and any(map(_is_data, each.iterdir()))):
-            yield each
+def _naming(group: TableFiles, spelling: str) -> IsNamed:
+    return lambda raw: may_name(spelling, group.name, group.path, raw.name, raw.header)
 
 
-def _is_data(path: Path) -> bool:
-    endings = [ending.lower() for ending in path.suffixes if ending.lower() not in COMPRESSED]
-    return path.is_file() and bool(endings) and endings[-1] in KINDS
-
-
-def _read(path: Path, format: Format) -> Table:
-    files = data_files([path])
-    columns = preview(files[0], format).columns
-    zone = ""
-    if format.times is None and any(_NO_ZONE in each.why for each in columns):
-        format, zone = replace(format, times="UTC"), "UTC"
-        columns = preview(files[0], format).columns
-    types = {plain(each.name): each.type for each in columns if each.type and plain(each.name)}
-    left_out = {each.name: f"{each.why} {each.hint}".strip() for each in columns if not each.type}
-    rows = _typed(files, types, format)
-    described = {
-        name: Column(name, dtype, rows.column(name).combine_chunks())
-        for name, dtype in types.items()
-        if not (dtype == "str" and rows.column(name).null_count == rows.num_rows)
-    }
-    name = plain(path.name.partition(".")[0])
-    name = name if name[:1].isalpha() else f"table_{name}"
+def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNamed) -> Table:
+    files = group.files
+    if not any(file.kind == "workbook" for file in files):
+        format = replace(format, sheet=None)
+    raws = raw_columns(files, format)
+    inferred = table_types(raws, format, is_time, is_outcome)
+    findings, notes = inferred.findings, inferred.notes
+    optional = []
+    for raw in raws:
+        if findings[raw.name].dtype and (lacking := _files_without(raw, files)):
+            if 2 * len(lacking) > len(files) and not (is_time(raw) or is_outcome(raw)):
+                why = f"only {len(raw.files)} of the {len(files)} files have it"
+                findings[raw.name] = Finding(None, why)
+            else:
+                optional.append(raw.name)
+                more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
+                notes.append(f"{raw.name} is empty for {lacking[0].name}{more}: no such column.")
+    rows, final, remarks = _typed(files, findings, inferred.format, optional)
+    if len(files) > 1:
+        first, last = files[0].name, files[-1].name
+        notes.insert(0, f"{group.name} is one table of {len(files)} files, {first} to {last}.")
+    # What read_as= does is already in the notes, with the values.
+    notes += [f"{text}." for text in remarks.texts() if "read_as=" not in text]
     return Table(
-        name,
-        path,
-        described,
-        left_out,
-        replace(format, sheet=None),
-        zone,
-        {plain(c.name): c.name for c in columns},
+        group.name,
+        group.path,
+        columns={
+            name: Column(name, finding.dtype, rows.column(name).combine_chunks())
+            for name, finding in findings.items()
+            if finding.dtype
+        },
+        left_out={name: finding.why for name, finding in findings.items() if not finding.dtype},
+        format=final,
+        zone="" if final.times == format.times else "UTC",
+        headers={raw.name: raw.header for raw in raws},
+        notes=notes,
+        files=[file.path for file in files],
     )
 
 
-def _typed(files: list[DataFile], types: dict[str, DType], format: Format) -> pa.Table:
-    """The first rows; a column whose later values do not fit becomes a text in ``types``."""
+def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
+    """The files that lack a column. JSON leaves out fields that have no value."""
+    having = {file.path for file in raw.files}
+    return [file for file in files if file.path not in having and file.kind != "json"]
+
+
+def _typed(
+    files: Sequence[DataFile], findings: dict[str, Finding], format: Format, optional: Sequence[str]
+) -> tuple[pa.Table, Format, Remarks]:
+    """The first rows as ``ingest`` will read them, the format for that, and its remarks.
+
+    Times without a zone are taken as UTC. A column that cannot be read after all loses its type in
+    ``findings``.
+    """
     while True:
+        types = {name: finding.dtype for name, finding in findings.items() if finding.dtype}
+        if not types:
+            raise BadInput(f"{files[0].name} has no rows that can be read", _why_not(findings))
+        format = replace(
+            format,
+            units={name: findings[name].unit for name in types if findings[name].unit},
+            read_as={name: findings[name].read_as for name in types if findings[name].read_as},
+            optional=[name for name in optional if name in types],
+        )
+        remarks = Remarks()
         try:
-            pieces = (p for file in files for p in TypedRows.of(file, types, format).tables())
-            taken, count = [], 0
-            for piece in pieces:
-                taken.append(piece)
-                count += piece.num_rows
-                if count >= MOST_ROWS:
-                    break
-            return pa.concat_tables(taken) if taken else pa.table({n: [] for n in types})
+            return pa.concat_tables(_first_rows(files, types, format, remarks)), format, remarks
         except BadColumn as error:
-            if types.get(error.column) in (None, "str"):
+            is_time = types.get(error.column) == "time"
+            if isinstance(error, Unclear) and is_time and format.times is None:
+                format = replace(format, times="UTC")
+            elif error.column not in types or (isinstance(error, Unclear) and not is_time):
                 raise
-            types[error.column] = "str"
+            else:
+                findings[error.column] = Finding(None, f"{error.what}. {error.hint}".strip())
+
+
+def _why_not(findings: Mapping[str, Finding]) -> str:
+    for name, finding in findings.items():
+        if finding.why != NO_VALUES:
+            return f"Column {name}: {finding.why}"
+    return "Check that it was written completely."
+
+
+def _first_rows(
+    files: Sequence[DataFile], types: Mapping[str, DType], format: Format, remarks: Remarks
+) -> Iterator[pa.Table]:
+    count = 0
+    for file in files:
+        for piece in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
+            yield piece
+            count += piece.num_rows
+            if count >= MOST_ROWS:
+                return

@@ -1,0 +1,158 @@
+"""Infers the types of a table's columns from all rows that were read, and how to read them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+
+import pyarrow as pa
+
+from tondo.app.errors import BadInput
+from tondo.app.projects.draft.findings import NO_VALUES, Finding, Values
+from tondo.app.projects.draft.label_columns import as_labels
+from tondo.app.projects.draft.number_columns import are_whole, as_numbers
+from tondo.app.projects.draft.raw_columns import RawColumn
+from tondo.app.projects.draft.time_columns import (
+    as_times,
+    date_order,
+    is_like_dates,
+    numbers_as_times,
+)
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.cells import replaced
+from tondo.features.reading.column import Column
+from tondo.features.reading.format import SERIAL, Format
+from tondo.features.reading.natural import Inference, natural_type
+from tondo.training.leaks import is_named_like_an_id
+
+IsNamed = Callable[[RawColumn], bool]
+"""Whether an option names a column."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableTypes:
+    """The findings by column, the format that they need, and notes for the user."""
+
+    findings: dict[str, Finding]
+    format: Format
+    notes: list[str]
+
+
+def table_types(
+    columns: Sequence[RawColumn], format: Format, is_time: IsNamed, is_outcome: IsNamed
+) -> TableTypes:
+    """Infers types. Raises BadInput, with the option that decides, for ambiguous values."""
+    values = {raw.name: Values.of(raw.texts()) for raw in columns if raw.parts}
+    dated = [raw for raw in columns if raw.parts and is_like_dates(values[raw.name])]
+    notes = []
+    if format.dates is None:
+        order, note = date_order([(raw, _context(raw, format), values[raw.name]) for raw in dated])
+        format = replace(format, dates=order)
+        notes += [note] if note else []
+    findings: dict[str, Finding] = {}
+    doubts = []
+    for raw in columns:
+        finding = _finding(raw, format, values.get(raw.name), is_time(raw), is_outcome(raw))
+        if finding.dtype in ("int", "float") and not is_outcome(raw):
+            times = _as_times(raw, format, finding, is_required=is_time(raw))
+            if times is not None and times.dtype is None:
+                doubts += times.notes
+            elif times is not None:
+                finding = replace(times, read_as=finding.read_as, notes=finding.notes + times.notes)
+        if finding.is_serial:
+            decimal = "," if raw.decimal == "," else format.decimal
+            format = replace(format, dates=SERIAL, decimal=decimal)
+        findings[raw.name] = finding
+        notes += finding.notes
+    if not any(finding.dtype == "time" for finding in findings.values()):
+        # Without its time, the model would be tested on random rows instead of the newest.
+        for finding in findings.values() if any(map(is_outcome, columns)) else ():
+            if finding.error is not None:
+                raise finding.error
+        notes += doubts
+    return TableTypes(findings, format, notes)
+
+
+def _context(raw: RawColumn, format: Format) -> Column:
+    """The context for trying conversions. Whether times need a zone is found out later."""
+    format = replace(format, times=format.times or "UTC")
+    return Column(raw.files[0].name, raw.name, 1, format, format.decimal or raw.decimal)
+
+
+def _finding(
+    raw: RawColumn, format: Format, values: Values | None, is_time: bool, is_outcome: bool
+) -> Finding:
+    """One type for the parts of a column, which may be text in one file and typed in another."""
+    if raw.problem:
+        return Finding(None, raw.problem)
+    typed = [_of_typed(raw, part) for part in raw.typed]
+    if values is not None:
+        typed.insert(0, _of_text(raw, _context(raw, format), values, is_time, is_outcome))
+    if not typed:
+        return Finding(None, NO_VALUES)
+    types = {finding.dtype for finding in typed}
+    if types == {"int", "float"}:
+        return replace(typed[0], dtype="float")
+    if len(types) > 1 or (raw.has_numbers and types == {"str"}):
+        return Finding(None, "it mixes types. Use one type in all rows and files.")
+    return typed[0]
+
+
+def _of_typed(raw: RawColumn, values: pa.Array) -> Finding:
+    dtype, why = natural_type(values.type)
+    if pa.types.is_float64(values.type) and are_whole(values):
+        # pandas stores whole numbers as floats as soon as one is missing.
+        has_gaps = values.null_count or values.is_nan().true_count
+        dtype = "int" if has_gaps or is_named_like_an_id(raw.name) else dtype
+    return Finding(dtype, "" if dtype else why)
+
+
+def _of_text(
+    raw: RawColumn, column: Column, values: Values, is_time: bool, is_outcome: bool
+) -> Finding:
+    if not len(values.texts):
+        return Finding(None, NO_VALUES)
+    finding = None
+    if is_like_dates(values):
+        finding = as_times(raw, column, values, is_required=is_time)
+    elif not raw.is_text:
+        finding = as_numbers(raw, column, values)
+    if finding is not None and finding.dtype != "str":
+        return finding
+    if is_time:
+        return as_times(raw, column, values, is_required=True)
+    if not raw.is_text and _plain_type(column, raw.texts()) == "bool":
+        return Finding("bool")
+    labels = as_labels(raw, is_outcome=is_outcome)
+    labels.notes += finding.notes if finding else []
+    if labels.read_as and not raw.is_text:
+        dtype = _plain_type(column, replaced(raw.texts(), labels.read_as))
+        labels.dtype = dtype if dtype in ("bool", "int") else "str"
+    return labels
+
+
+def _plain_type(column: Column, texts: pa.Array) -> str | None:
+    inference = Inference()
+    inference.see(column, texts.unique())
+    return natural_type(inference.type)[0]
+
+
+def _as_times(
+    raw: RawColumn, format: Format, finding: Finding, *, is_required: bool
+) -> Finding | None:
+    """Whether a column of numbers has times. Raises BadInput if it must, and has none."""
+    if finding.unit or finding.dtype is None:
+        return None
+    column = _context(raw, format)
+    parts = [replaced(raw.texts(), finding.read_as)] if raw.parts else []
+    numbers = pa.concat_arrays(
+        [cast_column(column, part, finding.dtype) for part in (*parts, *raw.typed)]
+    )
+    times = numbers_as_times(raw.name, column, numbers, is_required=is_required)
+    if is_required and (times is None or times.dtype is None):
+        raise BadInput(
+            f"{raw.files[0].name}: {raw.name} has numbers such as {numbers.drop_null()[0]}, which "
+            "are not recognized as times",
+            "If they count from 1970, name their unit with --times s, ms, us or ns.",
+        )
+    return times

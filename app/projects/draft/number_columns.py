@@ -1,0 +1,146 @@
+"""Recognizes columns of numbers despite units, placeholders and a few mistakes."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections import Counter
+from contextlib import suppress
+from dataclasses import replace
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.projects.draft.findings import MOSTLY, Finding, Values
+from tondo.app.projects.draft.raw_columns import RawColumn
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.cells import without_unit
+from tondo.features.reading.column import UNCLEAR, BadColumn, Column, Unclear
+from tondo.features.reading.natural import CODES
+from tondo.features.reading.numbers import unit_of
+from tondo.training.leaks import is_named_like_an_id
+
+_NUMBER = r"^\s*[-+(\x{2212}]?[.,]?\d[\d.,'\x{2019}\s\x{a0}\x{202f}]*(?:[eE][-+]?\d+)?\)?\s*$"
+_SAMPLE = 1_000
+_FEW_VALUES = 20
+"""Up to this many numbers may be the names of categories, together with such as 3+."""
+_FREQUENT = 20
+
+
+def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None:
+    """How to read a column of numbers; None if it is none.
+
+    The type is ``str`` if too many values are not numbers, which a note then says. Raises BadInput
+    if the decimal sign is unclear.
+    """
+    unit = _unit(values)
+    bare = replace(values, texts=without_unit(values.texts, unit)) if unit else values
+    if bare.share(_NUMBER) < MOSTLY:
+        return _with_several_units(raw, values)
+    # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
+    if bare.share(CODES) * bare.rows > (0 if is_named_like_an_id(raw.name) else 1):
+        return None
+    column = replace(
+        column, format=replace(column.format, units={raw.name: unit} if unit else None)
+    )
+    errors, are_few = values.mistakes(lambda texts: cast_column(column, texts, "float"))
+    for text, error in errors.items():
+        is_open = column.decimal == UNCLEAR and "--decimal" in error.hint and not are_few
+        if isinstance(error, Unclear) or is_open:
+            raise BadInput(
+                f"{raw.place_of(text)}: {raw.name} is {text!r}, and the decimal sign is unclear",
+                "Name it with --decimal , or --decimal .",
+            )
+    if not are_few or _are_names(raw, values, list(errors)):
+        return _as_text(raw, next(iter(errors)), "is not a number")
+    finding = Finding("float", unit=unit)
+    for text in list(errors):
+        if (digits := _in_ascii_digits(text)) and _parses(column, pa.array([digits]), "float"):
+            finding.read_as[text] = digits
+            del errors[text]
+    finding.read_as_empty(raw, [*errors, *values.placeholders], "not a number")
+    texts = values.without(finding.read_as)
+    fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())
+    if _parses(column, pa.concat_arrays([texts, fixed]), "int"):
+        finding.dtype = "int"
+        finding.read_as_empty(
+            raw, _stray(values, column, texts), "neither 0 nor 1, unlike all others"
+        )
+    if unit == "%":
+        finding.notes.append(f"{raw.name} has percentages: 12% is read, and requested, as 0.12.")
+    return finding
+
+
+def _unit(values: Values) -> str:
+    """The unit that most values have, or ""."""
+    units = _units(values)
+    unit, rows = units.most_common(1)[0]
+    return unit if rows >= MOSTLY * units.total() else ""
+
+
+def _units(values: Values) -> Counter[str]:
+    units = Counter[str]()
+    texts, counts = values.texts[:_SAMPLE].to_pylist(), values.counts[:_SAMPLE].to_pylist()
+    for text, count in zip(texts, counts, strict=True):
+        if text.strip() != "0":  # zero is often written without its unit
+            units[unit_of(text)] += count
+    return units or Counter({"": 1})
+
+
+def _with_several_units(raw: RawColumn, values: Values) -> Finding | None:
+    """A note for amounts in several currencies, which must not be read as one."""
+    if values.share(r"^\s*-?(?:\p{Sc}\s*\d[\d.,]*|\d[\d.,]*\s*[\p{Sc}%]?)\s*$") < MOSTLY:
+        return None
+    usual = _units(values).most_common(1)[0][0]
+    texts = values.texts[:_SAMPLE].to_pylist()
+    other = next((text for text in texts if unit_of(text) != usual), None)
+    return None if other is None else _as_text(raw, other, "has another unit than most values")
+
+
+def _as_text(raw: RawColumn, text: str, why: str) -> Finding:
+    note = (
+        f"{raw.place_of(text)}: {text!r} {why}, so {raw.name} is read as text. If it should be a "
+        "number, correct the file."
+    )
+    return Finding("str", notes=[] if is_named_like_an_id(raw.name) else [note])
+
+
+def _are_names(raw: RawColumn, values: Values, texts: list[str]) -> bool:
+    """Whether texts among numbers are meant as they are: ids such as C17, or categories."""
+    rows = values.rows_with(texts)
+    if is_named_like_an_id(raw.name):
+        return rows > 1
+    return len(values.texts) <= _FEW_VALUES and rows > len(texts)
+
+
+def _in_ascii_digits(text: str) -> str:
+    """A number that was typed in full-width characters, or ""."""
+    is_wide = all(each.isascii() or unicodedata.east_asian_width(each) == "F" for each in text)
+    return unicodedata.normalize("NFKC", text) if is_wide and not text.isascii() else ""
+
+
+def _parses(column: Column, texts: pa.Array, dtype: str) -> bool:
+    with suppress(BadColumn):
+        cast_column(column, texts, dtype)
+        return True
+    return False
+
+
+def _stray(values: Values, column: Column, texts: pa.Array) -> list[str]:
+    """The only value that keeps a column from being yes or no. A 2 may be a real count."""
+    if len(texts) != 3:
+        return []
+    numbers = dict(
+        zip(cast_column(column, texts, "int").to_pylist(), texts.to_pylist(), strict=True)
+    )
+    rows = {number: values.rows_with([text]) for number, text in numbers.items()}
+    if min(rows.get(0, 0), rows.get(1, 0)) < _FREQUENT:
+        return []
+    return [text for number, text in numbers.items() if rows[number] == 1 and number != 2]
+
+
+def are_whole(numbers: pa.Array) -> bool:
+    """Whether floats are whole numbers, or missing."""
+    known = numbers.filter(pc.invert(pc.is_nan(numbers)))
+    is_whole = pc.and_(pc.equal(pc.floor(known), known), pc.less(pc.abs(known), 2.0**53))
+    return bool(pc.all(is_whole).as_py())

@@ -1,0 +1,138 @@
+"""Reads the first rows of a table's files as they are, before their types are known."""
+
+from __future__ import annotations
+
+import json
+import unicodedata
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.reading.casts import kind_of
+from tondo.features.reading.column import UNCLEAR
+from tondo.features.reading.files import DataFile
+from tondo.features.reading.format import Format
+from tondo.features.reading.names import is_index, plain
+from tondo.features.reading.piece import Piece
+from tondo.features.reading.table import open_file, pieces_of
+
+MOST_ROWS = 500_000
+"""The rows of a table that are looked at; its other rows are loaded all the same."""
+
+
+@dataclass(frozen=True, slots=True)
+class TextPart:
+    """Successive values of a text column, with their file and row numbers."""
+
+    file: str
+    rows: Sequence[int]
+    texts: pa.Array
+
+
+@dataclass(slots=True)
+class RawColumn:
+    """A column of one or more files.
+
+    ``header`` is its name in the first of ``files``, which are those that have it. Its values are
+    in ``parts`` where they are text, and in ``typed`` otherwise. ``is_text`` means that a file has
+    stored them as categories. ``has_numbers`` means that some of the texts are numbers or booleans
+    in JSON. ``problem`` is the reason why it cannot be read at all.
+    """
+
+    name: str
+    header: str
+    files: list[DataFile] = field(default_factory=list)
+    parts: list[TextPart] = field(default_factory=list)
+    typed: list[pa.Array] = field(default_factory=list)
+    decimal: str | None = None
+    is_text: bool = False
+    has_numbers: bool = False
+    problem: str = ""
+
+    def texts(self) -> pa.Array:
+        """All text values."""
+        return pa.concat_arrays([part.texts for part in self.parts])
+
+    def place_of(self, text: str) -> str:
+        """The file and row in which a text first occurs."""
+        for part in self.parts:
+            if (index := pc.index(part.texts, text).as_py()) >= 0:
+                return f"{part.file}, row {part.rows[index]}"
+        return self.files[0].name
+
+    def add(self, file: DataFile, piece: Piece, values: Any) -> None:
+        """Adds an Arrow array or a list of JSON values."""
+        if isinstance(values, list):
+            values = self._array(values)
+        if pa.types.is_dictionary(values.type):
+            values, self.is_text = values.dictionary_decode(), True
+        if values.null_count == len(values):
+            return
+        if kind_of(values.type) != "text":
+            self.typed.append(values)
+            return
+        rows = piece.row_numbers or range(piece.first_row, piece.first_row + piece.rows)
+        self.parts.append(TextPart(file.name, rows, values.cast(pa.string())))
+        if self.decimal in (None, UNCLEAR):
+            self.decimal = piece.decimal or self.decimal
+
+    def _array(self, values: list[Any]) -> pa.Array:
+        try:
+            return pa.array(values)
+        except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):
+            self.has_numbers = True
+        texts = [v if v is None or isinstance(v, str) else json.dumps(v) for v in values]
+        return pa.array(texts, pa.string())
+
+
+def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
+    """The columns of all files, with the values of the first rows. Raises BadInput."""
+    columns: dict[str, RawColumn] = {}
+    rows = 0
+    for file in files:
+        reader = open_file(file, format, {})
+        headers = dict(_headers(reader.names, file, columns))
+        for name in file.folders:
+            if name not in headers:
+                columns.setdefault(name, RawColumn(name, name)).files.append(file)
+        if rows >= MOST_ROWS or not headers:
+            continue
+        for piece in pieces_of(reader, list(headers.values())):
+            for name, header in headers.items():
+                columns[name].add(file, piece, piece.columns[header])
+            for name in file.folders.keys() - headers.keys():
+                columns[name].add(file, piece, [file.folders[name]] * piece.rows)
+            rows += piece.rows
+            if rows >= MOST_ROWS:
+                break
+    return list(columns.values())
+
+
+def _headers(
+    headers: Sequence[str], file: DataFile, columns: dict[str, RawColumn]
+) -> Iterator[tuple[str, str]]:
+    """Adds a file's columns; yields the name and the header of those that can be read."""
+    named = [(_name(header), header) for header in headers if header and not is_index(header)]
+    counts = Counter(name for name, _ in named)
+    for name, header in named:
+        # Price ($) and Price (€) would get the same name, so they are reported by their headers.
+        own = name if name and counts[name] == 1 else header
+        column = columns.setdefault(own, RawColumn(own, header))
+        column.files.append(file)
+        if headers.count(header) > 1:
+            column.problem = f"{file.name} has it twice. Rename one of them."
+        elif not name:
+            column.problem = "its name has no letters or digits. Rename it."
+        elif counts[name] > 1 and header != name:
+            other = next(each for same, each in named if same == name and each != header)
+            column.problem = f"its name is too similar to {other!r}. Rename one of them."
+        else:
+            yield own, header
+
+
+def _name(header: str) -> str:
+    return plain(unicodedata.normalize("NFC", header))

@@ -1,0 +1,118 @@
+"""Decides which files form a table: a single file, a folder, or a file for each month."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tondo.features.reading.files import (
+    COMPRESSED,
+    KINDS,
+    DataFile,
+    data_file,
+    data_files,
+    is_partition,
+)
+from tondo.features.reading.format import Format
+from tondo.features.reading.names import plain
+from tondo.features.reading.spelled_dates import is_month
+from tondo.features.reading.table import open_file
+
+_WORD = re.compile(r"\d+|[^\W\d_]+")
+_PERIODS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "batch"})
+"""Words that come before the number of a period or part."""
+_SHARED = 0.6
+"""The share of all their columns that files must have in common to be one table."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableFiles:
+    """The files of a table. ``path`` is its folder if it has one to itself, else its first file."""
+
+    name: str
+    path: Path
+    files: Sequence[DataFile]
+
+
+def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
+    """Groups files into tables.
+
+    Files are one table if their names differ only in a date or a number, and they share most of
+    their columns. Otherwise each file of a folder is a table, and so is each folder in it. Raises
+    NotFound for a missing path, and BadInput for a file that cannot be read.
+    """
+    places = {place.resolve(): place for path in paths for place in _places(path)}
+    series: dict[str, list[TableFiles]] = {}
+    for place in places.values():
+        files = list(map(data_file, _files_in(place))) if place.is_dir() else []
+        table = TableFiles(_name(_stem(place)), place, files or data_files([place]))
+        series.setdefault(_series_name(place), []).append(table)
+    return [table for name, parts in series.items() for table in _joined(name, parts, format)]
+
+
+def _places(path: Path) -> Iterator[Path]:
+    """The files and folders that may each be a table."""
+    inside = [each for each in sorted(path.iterdir()) if _has_data(each)] if path.is_dir() else []
+    if not inside or any(map(is_partition, inside)):
+        yield path
+    else:
+        yield from inside
+
+
+def _has_data(path: Path) -> bool:
+    if path.name.startswith((".", "_", "~$")):  # Excel locks a workbook with a file ~$NAME
+        return False
+    if path.is_dir():
+        return any(map(_has_data, path.iterdir()))
+    endings = [ending.lower() for ending in path.suffixes if ending.lower() not in COMPRESSED]
+    return path.is_file() and bool(endings) and endings[-1] in KINDS
+
+
+def _files_in(folder: Path) -> Iterator[Path]:
+    for path in filter(_has_data, sorted(folder.iterdir())):
+        yield from _files_in(path) if path.is_dir() else [path]
+
+
+def _stem(path: Path) -> str:
+    return (path.resolve().name if path.is_dir() else path.name).partition(".")[0]
+
+
+def _name(text: str) -> str:
+    name = plain(unicodedata.normalize("NFC", text))
+    return name if name[:1].isalpha() else f"table_{name}"
+
+
+def _series_name(path: Path) -> str:
+    """A file's name without dates and numbers; that of its folder if nothing else is left."""
+    stem = unicodedata.normalize("NFC", _stem(path)).casefold()
+    words = [] if re.match(r"part-\d", stem) else _WORD.findall(stem)
+    kept = [
+        word
+        for word, after in zip(words, [*words[1:], ""], strict=False)
+        if not (word.isdigit() or is_month(word) or (word in _PERIODS and after.isdigit()))
+    ]
+    return _name("_".join(kept) or path.absolute().parent.name)
+
+
+def _joined(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[TableFiles]:
+    """One table if the parts have similar columns, else the parts."""
+    if len(parts) == 1:
+        return parts
+    if len({_without_endings(part.path) for part in parts}) < len(parts):
+        return parts  # orders.csv and orders.parquet probably have the same rows
+    first, *others = [
+        {plain(column) for column in open_file(part.files[0], format, {}).names} for part in parts
+    ]
+    if any(len(first & other) < _SHARED * len(first | other) for other in others):
+        return parts
+    files = sorted((file for part in parts for file in part.files), key=lambda file: file.path)
+    return [TableFiles(name, files[0].path, files)]
+
+
+def _without_endings(path: Path) -> Path:
+    while path.suffix.lower() in (*KINDS, *COMPRESSED):
+        path = path.with_suffix("")
+    return path
