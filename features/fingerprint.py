@@ -63,6 +63,8 @@ def meaning(thing: Any) -> Any:
 
 def silent(data: Any) -> Any:
     """Stored data without the fields in ``ABOUT``."""
+    if isinstance(data, Mapping) and data.get("is") == "lit":
+        return {k: v for k, v in data.items() if k != "unit"}  # the engines read only the number
     if isinstance(data, Mapping):
         return {k: silent(v) for k, v in data.items() if not ("is" in data and k in ABOUT)}
     return [silent(item) for item in data] if isinstance(data, list) else data

@@ -22,10 +22,11 @@ from tondo.features.definitions import (
     Source,
     ViewRole,
 )
+from tondo.features.durations import Duration
 from tondo.features.errors import DamagedData
 from tondo.features.expecting import Expect
 from tondo.features.frozen import FrozenMap
-from tondo.features.language.expressions import Call, Col, Lit, QueryTime, Ref
+from tondo.features.language.expressions import Call, Col, DurationLit, Lit, QueryTime, Ref
 from tondo.features.outside.places import PLACES
 from tondo.features.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
 
@@ -36,6 +37,8 @@ _OPTIONAL = frozenset(
 """Fields that are only stored if set, so that older definitions keep their stored form."""
 _PLAIN_MAPS = ("defaults", "read_as")
 """Mappings whose values are plain data instead of definitions."""
+_DURATIONS = frozenset({"fresh", "keep", "lag", "lateness", "max_staleness", "ttl"})
+"""Stored as µs, so they are not refused for lacking a unit as a new bare number would be."""
 
 
 def to_data(thing: Any) -> Any:
@@ -79,6 +82,8 @@ def _stored(field: str, value: Any) -> Any:
 def _restored(field: str, data: Any, form: _Form) -> Any:
     if field in ("value", "default"):
         return _unscalar(data)
+    if field in _DURATIONS and type(data) is int and form.name != "plan":
+        return Duration(data)
     if field in form.maps and data is not None:
         convert = _unscalar if field in _PLAIN_MAPS else from_data
         return {name: convert(part) for name, part in data}
@@ -130,6 +135,10 @@ def _plan(**parts: Any) -> ServicePlan:
     return ServicePlan(**parts | maps)
 
 
+def _lit(value: Any, dtype: str | None, unit: int | None = None) -> Lit:
+    return Lit(value, dtype) if unit is None else DurationLit(value, dtype, unit)
+
+
 def _view_plan(role: str, view: Any, keys: tuple[str, ...], features: tuple[str, ...]) -> ViewPlan:
     return ViewPlan.of(role, view, keys, features)
 
@@ -143,6 +152,7 @@ _FORMS: dict[type, _Form] = {
     FeatureService: _form("service", FeatureService, "defaults"),
     FeatureView: _form("view", FeatureView, "features"),
     Expect: _form("expect", Expect, "rows"),
+    DurationLit: _form("lit", DurationLit),
     Lit: _form("lit", Lit),
     OutputFeature: _form("output", OutputFeature),
     QueryTime: _form("query_time", QueryTime),
@@ -160,3 +170,4 @@ _FORMS: dict[type, _Form] = {
     **{kind: _form(kind.__name__.lower(), kind) for kind in PLACES},
 }
 _FORMS_BY_NAME = {form.name: form for form in _FORMS.values()}
+_FORMS_BY_NAME["lit"] = _Form("lit", _lit, _FORMS[DurationLit].fields)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from tondo.features.checks import check_duration, check_kind, check_texts, set_fields, strings
+from tondo.features.checks import check_kind, check_texts, checked_duration, set_fields, strings
 from tondo.features.dtypes import DType, dtype_of, is_list
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
@@ -143,8 +143,11 @@ class Source(ByValue):
         checked_name("source", self.name)
         self._set_table()
         self._set_stream()
-        check_duration(f"source {self.name!r}", "lateness", self.lateness, least=0)
-        check_duration(f"source {self.name!r}", "keep", self.keep, least=DAY)
+        set_fields(
+            self,
+            lateness=checked_duration(f"source {self.name!r}", "lateness", self.lateness, least=0),
+            keep=checked_duration(f"source {self.name!r}", "keep", self.keep, least=DAY),
+        )
         check_texts(f"source {self.name!r}", description=self.description, owner=self.owner)
         if type(self.partitions) is not int or self.partitions < 1:
             raise DefinitionError(
