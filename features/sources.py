@@ -400,11 +400,12 @@ class Source(ByValue):
     def deciding_columns(self, read: Iterable[str]) -> tuple[str, ...]:
         """The columns that decide which of several rows with one event id counts, in order.
 
-        Empty without an event id. These are all columns of single values, because fewer could leave
-        ties between equal times. Lists are only included if one of them is among the columns
-        ``read``: they can be large, and otherwise the tie has no effect.
+        For facts they decide between rows with one key; otherwise there are none without an event
+        id. These are all columns of single values, because fewer could leave ties between equal
+        times. Lists are only included if one of them is among the columns ``read``: they can be
+        large, and otherwise the tie has no effect.
         """
-        if self.event_id is None:
+        if self.event_id is None and not self.has_facts:
             return ()
         columns = sorted(self.columns.items())
         single = [name for name, dtype in columns if "<" not in dtype]
