@@ -53,7 +53,8 @@ def _converted(column: Column, values: Any, dtype: DType) -> pa.Array:
     if pa.types.is_dictionary(values.type):
         values = values.dictionary_decode()
     kind = kind_of(values.type)
-    if kind == "null":
+    # The type of a column without values means nothing: pandas makes it float, whatever it is.
+    if kind == "null" or pc.all(values.is_null(nan_is_null=dtype != "float"), min_count=0).as_py():
         return pa.nulls(len(values), to_arrow(dtype))
     if "<" in dtype:
         return _cast_nested(column, values, dtype, kind)
