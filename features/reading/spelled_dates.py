@@ -1,4 +1,4 @@
-"""Rewrites dates as people and other programs spell them, so that the parser of times reads them."""
+"""Rewrites dates such as 1 Jun 2026 or 01/06/26 in a form that the parser of times reads."""
 
 from __future__ import annotations
 

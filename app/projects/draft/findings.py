@@ -24,8 +24,11 @@ _MOST_MISTAKES = 8
 _FEWEST_ROWS = 10
 """The rows from which one value that differs can be called a mistake."""
 _NO_VALUE = pa.array(
-    [*PLACEHOLDERS, "", "na", "none", "nil", "unknown", "missing", "tbd", "0000-00-00"]
-    + ["0000-00-00 00:00:00"]
+    sorted(
+        PLACEHOLDERS
+        | {"", "na", "none", "nil", "unknown", "missing", "tbd"}
+        | {"0000-00-00", "0000-00-00 00:00:00"}
+    )
 )
 """Words for a missing number or time."""
 
@@ -108,7 +111,7 @@ class Values:
         )
 
     def mistakes(self, parse: Callable[[pa.Array], Any]) -> tuple[dict[str, BadColumn], bool]:
-        """The first texts that ``parse`` refuses, and whether they are few enough to be mistakes."""
+        """The first texts that ``parse`` refuses, and whether they are only a few mistakes."""
         errors: dict[str, BadColumn] = {}
         most = max(2, RARE * self.rows) if self.rows >= _FEWEST_ROWS else 0
         while len(errors) <= _MOST_MISTAKES and self.rows_with(errors) <= most:

@@ -96,7 +96,7 @@ class Table:
         if len(self.files) == 1 and not is_partition(self.files[0].absolute().parent):
             shutil.copyfile(self.files[0], folder / f"{self.name}{''.join(self.files[0].suffixes)}")
             return
-        paths = [Path(os.path.abspath(path)) for path in self.files]  # noqa: PTH100  keeps links
+        paths = [Path(os.path.abspath(path)) for path in self.files]
         root = Path(os.path.commonpath([path.parent for path in paths]))
         while is_partition(root):  # such folders are columns
             root = root.parent

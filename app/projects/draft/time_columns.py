@@ -23,8 +23,8 @@ _TURNED = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[
 _DATE = (
     rf"{_TURNED}|^\s*(?:\pL{{3,10}}[.,]* )?\d{{4}}[-/.]\d{{1,2}}[-/.]\d{{1,2}}(?:$|\D)"
     r"|^\s*(?:19|20)\d\d-\d\d\s*$|^\s*\d{8}T\d{6}"
-    r"|(?i)^[\pL\d.,/ -]{0,20}(?:jan|feb|fév|mar|mär|apr|avr|abr|ma[iy]|ju[nli]|aug|ago|aoû|sep|o[ck]t"
-    r"|nov|d[eéi][cz])\pL*\.?[-/, ]*(?:de )?'?\d\d?"
+    r"|(?i)^[\pL\d.,/ -]{0,20}(?:jan|feb|fév|mar|mär|apr|avr|abr|ma[iy]|ju[nli]|aug|ago|aoû"
+    r"|sep|o[ck]t|nov|d[eéi][cz])\pL*\.?[-/, ]*(?:de )?'?\d\d?"
 )
 _DATE_NAME = re.compile(
     r"(?<!to_)(?<!up)(?<!candi)date|datum|fecha|timestamp|(?<!per)_day$|^day$|_(at|on|dt|ts)$"
@@ -162,7 +162,7 @@ def numbers_as_times(
         if column.format.dates == SERIAL and is_time:
             return Finding("time", is_serial=True)
         if column.format.dates in (None, SERIAL) and is_date and (is_required or high > 30_000):
-            note = f"Numbers in {name} are read as a spreadsheet's dates: see dates= in definitions.py."
+            note = f"Numbers in {name} are read as a spreadsheet's dates."
             return Finding("time", is_serial=True, notes=[note])
         return _unsure(name, "a spreadsheet's dates") if is_recent else None
     if is_required and column.format.unit:
