@@ -15,7 +15,7 @@ from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, 
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation import evaluate as measure
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
-from tondo.training.package.baseline import category_bins
+from tondo.training.package.baseline import text_bins
 from tondo.training.package.columns import (
     category_sizes,
     input_names,
@@ -137,5 +137,5 @@ def _reference(dataset: Dataset) -> dict[str, Bins]:
     texts = text_outputs(dataset.columns)
     return {
         **{name: bins_of(input_values(rows, name)) for name in names},
-        **{name: category_bins(input_values(rows, name, known)) for name, known in texts.items()},
+        **{name: text_bins(rows.column(name), known) for name, known in texts.items()},
     }

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 
 from tondo.app.control.input_ledger import Seen
@@ -44,12 +45,12 @@ from tondo.serving.monitoring import (
     FeatureDrift,
     Histogram,
     check_segments,
-    histogram_of,
 )
 from tondo.serving.monitoring import check as compare
-from tondo.serving.monitoring.input_counts import SCORE, score_name
-from tondo.training.package import Bins, Package, load_package
-from tondo.training.package.columns import input_values, text_outputs
+from tondo.serving.monitoring.input_counts import SCORE, counted_histogram, histogram_in, score_name
+from tondo.training.package import Package, load_package
+from tondo.training.package.baseline import binned_values
+from tondo.training.package.columns import text_outputs
 
 Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
@@ -103,6 +104,9 @@ class DriftResult:
         text = f"{about}: {len(self.evidence.drifted)} of {self.evidence.compared} columns drifted"
         if self.evidence.drifted:
             text += f": {self._drifted()}"
+        novel = (each for each in self.report.features if each.novelty and not each.segment)
+        if reasons := [f"{each.feature} has {each.novelty}" for each in novel]:
+            text += f"; {_some(reasons)}"
         if skipped := len(self.report.skipped):
             text += f"; {skipped} more columns or segments had too few rows to compare"
         return text
@@ -194,9 +198,11 @@ def compare_counts(package: Package, seen: Seen, spec: MonitorSpec) -> DriftRepo
     if seen.counts and not reference.keys() <= seen.counts.keys():
         return None
     for name, learned in reference.items():
-        bins = len(learned.counts)
-        *counts, missing = seen.counts[name].tolist() if seen.counts else [0] * (bins + 1)
-        window[name] = Histogram(learned.edges, tuple(counts[:bins]), missing)
+        window[name] = (
+            counted_histogram(learned, seen.counts[name].tolist())
+            if seen.counts
+            else learned.count(np.empty(0))
+        )
     return compare(reference, window, _policy(spec))
 
 
@@ -213,11 +219,12 @@ def compare_rows(
     scores = _scores(package, rows) if any(map(_is_score, reference)) else {}
     texts = text_outputs(package.manifest.columns)
     window = {
-        name: histogram_of(
-            scores[name] if name in scores else input_values(rows, name, texts.get(name)),
-            edges[name],
+        name: bins.count(
+            scores[name]
+            if name in scores
+            else binned_values(rows, name, texts.get(name), bins.has_texts)
         )
-        for name in reference
+        for name, bins in reference.items()
     }
     if learned is None:
         return compare(reference, window, _policy(spec))
@@ -239,7 +246,12 @@ def _reference(package: Package, spec: MonitorSpec) -> dict[str, Histogram]:
 
 
 def _policy(spec: MonitorSpec) -> DriftPolicy:
-    return DriftPolicy(alpha=spec.alpha, psi_floor=spec.min_effect, min_rows=spec.min_rows)
+    return DriftPolicy(
+        alpha=spec.alpha,
+        psi_floor=spec.min_effect,
+        min_rows=spec.min_rows,
+        outside_floor=spec.min_effect / 10,
+    )
 
 
 def _column_name(name: str) -> str:
@@ -264,11 +276,6 @@ def chosen_columns(patterns: Sequence[str], columns: Iterable[str]) -> list[str]
 def _matches(name: str, pattern: str) -> bool:
     """Whether a pattern matches an input, or the list that the input is an item of."""
     return name == pattern or fnmatchcase(name.partition("[")[0], pattern)
-
-
-def histogram_in(bins: Bins) -> Histogram:
-    """A package's bins as a reference histogram."""
-    return Histogram(bins.edges, bins.counts, bins.missing)
 
 
 def rules_on(stored: Iterable[Stored], monitor: str) -> dict[str, RuleSpec]:
@@ -376,4 +383,7 @@ def _column(feature: FeatureDrift) -> Data:
         "missing": feature.missing,
         "missingReference": feature.missing_reference,
         "rows": feature.rows,
+        "outside": feature.outside,
+        "outsideThreshold": feature.outside_threshold,
+        "novelty": feature.novelty,
     }

@@ -11,7 +11,9 @@ import pyarrow.compute as pc
 from tondo.app.errors import BadInput, NotFound
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.training_set import load_training_set
-from tondo.serving.monitoring import Histogram, decile_edges, histogram_of
+from tondo.serving.monitoring import Histogram
+from tondo.serving.monitoring.input_counts import histogram_in
+from tondo.training.package.baseline import binned_values, bins_of, text_bins
 from tondo.training.package.columns import input_values
 
 MOST_SEGMENTS = 50
@@ -52,12 +54,13 @@ def segment_histograms(
     """
     parts = dict(_parts(reference, segment, MOST_SEGMENTS))
     baselines = {
-        name: {c: _histogram(rows, c, texts) for c, texts in columns.items()}
+        name: {c: _reference(rows, c, texts) for c, texts in columns.items()}
         for name, rows in parts.items()
     }
     windows = {
         name: {
-            c: _histogram(rows, c, texts, baselines[name][c].edges) for c, texts in columns.items()
+            c: baselines[name][c].count(binned_values(rows, c, texts[0] if texts else None, True))
+            for c, texts in columns.items()
         }
         for name, rows in _parts(window, segment, None)
         if name in baselines
@@ -65,12 +68,10 @@ def segment_histograms(
     return baselines, windows
 
 
-def _histogram(
-    rows: pa.Table, column: str, texts: Texts | None, edges: Edges | None = None
-) -> Histogram:
-    categories, edges = texts or (None, edges)
-    values = input_values(rows, column, categories)
-    return histogram_of(values, decile_edges(values) if edges is None else edges)
+def _reference(rows: pa.Table, column: str, texts: Texts | None) -> Histogram:
+    if texts is None:
+        return histogram_in(bins_of(input_values(rows, column)))
+    return histogram_in(text_bins(rows.column(column), *texts))
 
 
 def _parts(rows: pa.Table, segment: str, most: int | None) -> Iterator[tuple[str, pa.Table]]:

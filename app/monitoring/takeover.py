@@ -10,10 +10,11 @@ count as one, and those about two equally busy ones as two (Kish's effective sam
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.monitoring.drift import histogram_in
 from tondo.app.monitoring.served_rows import answers_in
 from tondo.app.platform.compose import Platform
 from tondo.app.store.served_log import package_behind, spine_of
@@ -22,13 +23,17 @@ from tondo.features.durations import DAY
 from tondo.features.language.derivation import changing_with_time
 from tondo.features.online.reader import FeatureReader
 from tondo.features.plan import ServicePlan
-from tondo.serving.monitoring import FeatureDrift, Histogram, check, histogram_of
+from tondo.serving.monitoring import DriftPolicy, FeatureDrift, Histogram, check
+from tondo.serving.monitoring.input_counts import histogram_in
 from tondo.training.package import Package
-from tondo.training.package.columns import input_values, text_outputs
+from tondo.training.package.baseline import binned_values
+from tondo.training.package.columns import text_outputs
 
 _WINDOW = 7 * DAY
 _MOST = 2_000
 _NAMED = 3
+_POLICY = DriftPolicy(outside_floor=0.05)
+"""Holding up a rollout takes more than an alert does, as counters outgrow any range."""
 _COLUMNS = ["at", "entities", "request", "version"]
 
 
@@ -49,6 +54,9 @@ def unfamiliar_inputs(platform: Platform, package: Package) -> str:
         usual = () if current is None else _drifted(platform, current, requests)
         names = {column.feature for column in usual}
         drifted = [column for column in drifted if column.feature not in names]
+        if current is not None and not any(b.limits for b in current.baseline().features.values()):
+            # A package of an earlier release cannot show that its range is exceeded as well.
+            drifted = [column for column in drifted if column.has_shifted or column.has_texts]
     text = ", ".join(_described(column) for column in drifted[:_NAMED])
     return f"{text} and {len(drifted) - _NAMED} others" if len(drifted) > _NAMED else text
 
@@ -76,11 +84,12 @@ def _drifted(platform: Platform, package: Package, requests: pa.Table) -> list[F
         if column in moving:
             continue
         learned[name] = histogram_in(bins)
-        values = histogram_of(input_values(rows, name, texts.get(name)), bins.edges)
+        values = learned[name].count(binned_values(rows, name, texts.get(name), bins.has_texts))
         share = counting[column] / rows.num_rows
         counts = tuple(round(count * share) for count in values.counts)
-        seen[name] = Histogram(values.edges, counts, round(values.missing * share))
-    return list(check(learned, seen).drifted)
+        missing, outside = round(values.missing * share), int(values.outside * share)
+        seen[name] = replace(values, counts=counts, missing=missing, outside=outside)
+    return list(check(learned, seen, _POLICY).drifted)
 
 
 def _independent(plan: ServicePlan, spine: pa.Table) -> dict[str, float]:
@@ -120,6 +129,8 @@ def _moving(plan: ServicePlan) -> set[str]:
 
 
 def _described(drift: FeatureDrift) -> str:
+    if drift.novelty and (drift.has_texts or not drift.has_shifted):
+        return f"{drift.feature} ({drift.novelty})"
     if drift.missing_moved > drift.missing_threshold:
         return (
             f"{drift.feature} (missing in {drift.missing:.0%} of recent requests, "

@@ -112,7 +112,7 @@ def _metric(name: str) -> Any:
 
 def _text(data: Mapping[str, Any]) -> str:
     fresh = [_fresh(each) for each in data["freshness"]]
-    header = ["COLUMN", "SEGMENT", "DRIFTED", "PSI", "ABOVE", "MISSING", "IN TRAINING"]
+    header = ["COLUMN", "SEGMENT", "DRIFTED", "PSI", "ABOVE", "MISSING", "IN TRAINING", "NEW"]
     rules = [f"Rule/{n}: {made['decision']}: {made['why']}" for n, made in data["rules"].items()]
     rules += [f"started {data['run']}"] if data.get("run") else []
     table = aligned([header, *map(_cells, data["columns"])]) if data["columns"] else []
@@ -134,4 +134,5 @@ def _cells(column: dict[str, Any]) -> list[str]:
         f"{column['psiThreshold']:.4f}",
         f"{column['missing']:.2%}",
         f"{column['missingReference']:.2%}",
+        "-" if column.get("outside") is None else f"{column['outside']:.2%}",
     ]

@@ -5,13 +5,16 @@ added to the count of each bin. Without drift, PSI is about ``χ²(B-1) · (1/N 
 likelihood-ratio statistic of two multinomial samples, so the threshold depends on the sizes of
 both. The usual rule "PSI > 0.1" would raise false alarms in 85 % of cases with N = M = 100. A
 minimum effect prevents alerts on irrelevant differences in very large windows.
+
+The outer bins are open, so PSI cannot tell a large value from one that training never had. A
+separate test counts the values beyond the training range, and the categories that are new.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import NormalDist
 
 import numpy as np
@@ -24,11 +27,17 @@ _DECILES = np.arange(0.1, 1.0, 0.1)
 
 @dataclass(frozen=True, slots=True)
 class Histogram:
-    """``counts[i]`` values are in ``(edges[i-1], edges[i]]``. Nulls and NaN are ``missing``."""
+    """``counts[i]`` values are in ``(edges[i-1], edges[i]]``. Nulls and NaN are ``missing``.
+
+    ``outside`` of the counted values are not in ``(limits[0], limits[1]]``; see ``Bins``.
+    """
 
     edges: tuple[float, ...]
     counts: tuple[int, ...]
     missing: int = 0
+    limits: tuple[float, float] | None = None
+    outside: int = 0
+    has_texts: bool = False
 
     def __post_init__(self) -> None:
         if len(self.counts) != len(self.edges) + 1:
@@ -51,7 +60,15 @@ class Histogram:
         if other.edges != self.edges:
             raise BadInput("histograms with different edges cannot be merged")
         counts = tuple(a + b for a, b in zip(self.counts, other.counts, strict=True))
-        return Histogram(self.edges, counts, self.missing + other.missing)
+        missing, outside = self.missing + other.missing, self.outside + other.outside
+        return replace(self, counts=counts, missing=missing, outside=outside)
+
+    def count(self, values: NDArray[np.float64]) -> Histogram:
+        """The histogram of other values, with the same edges and limits."""
+        counted, outside = histogram_of(values, self.edges), 0
+        if self.limits is not None:
+            outside = int(((values <= self.limits[0]) | (values > self.limits[1])).sum())
+        return replace(self, counts=counted.counts, missing=counted.missing, outside=outside)
 
 
 def decile_edges(values: Sequence[float] | NDArray[np.float64]) -> tuple[float, ...]:
@@ -88,20 +105,25 @@ _SMOOTHING = 0.5
 class DriftPolicy:
     """The thresholds for drift.
 
-    ``alpha`` limits the probability of a false alarm in a whole report. Effects below ``psi_floor``
-    and ``missing_floor`` are not reported, and neither are windows with fewer than ``min_rows``
-    rows.
+    ``alpha`` limits the probability of a false alarm in a whole report. Effects below
+    ``psi_floor``, ``missing_floor`` and ``outside_floor`` are not reported, and neither are windows
+    with fewer than ``min_rows`` rows.
     """
 
     alpha: float = 0.01
     psi_floor: float = 0.1
     missing_floor: float = 0.05
     min_rows: int = 100
+    outside_floor: float = 0.01
 
 
 @dataclass(frozen=True, slots=True)
 class FeatureDrift:
-    """A feature compared with its reference, over all rows or those of one ``segment``."""
+    """A feature compared with its reference, over all rows or those of one ``segment``.
+
+    ``outside`` is the share of its values, apart from missing ones, that training never had:
+    numbers beyond the range, or new categories. It is None if the reference does not tell.
+    """
 
     feature: str
     psi: float
@@ -111,6 +133,9 @@ class FeatureDrift:
     missing_threshold: float
     rows: int
     segment: str = ""
+    outside: float | None = None
+    outside_threshold: float = 1.0
+    has_texts: bool = False
 
     @property
     def name(self) -> str:
@@ -119,8 +144,21 @@ class FeatureDrift:
 
     @property
     def drifted(self) -> bool:
+        """Whether the distribution, the missing rate or the range changed beyond a threshold."""
+        return self.has_shifted or bool(self.novelty)
+
+    @property
+    def has_shifted(self) -> bool:
         """Whether the distribution or the missing rate changed more than the thresholds."""
         return self.psi > self.psi_threshold or self.missing_moved > self.missing_threshold
+
+    @property
+    def novelty(self) -> str:
+        """Such as ``8% beyond the training range``; "" if there are few such values."""
+        if self.outside is None or self.outside <= self.outside_threshold:
+            return ""
+        what = "new categories" if self.has_texts else "beyond the training range"
+        return f"{100 * self.outside:.3g}% {what}"
 
     @property
     def missing_moved(self) -> float:
@@ -162,8 +200,9 @@ def check_segments(
     policy = policy or DriftPolicy()
     pairs = [(segment, name) for segment, known in baselines.items() for name in known]
     ready = [(s, n) for s, n in pairs if _enough(windows.get(s, {}).get(n), policy)]
-    # Two checks per feature and segment share alpha, so that it holds for the report (Bonferroni).
-    alpha = policy.alpha / max(1, 2 * len(ready))
+    # The checks of all features and segments share alpha, so it holds for the report (Bonferroni).
+    checks = sum(2 if baselines[s][n].limits is None else 3 for s, n in ready)
+    alpha = policy.alpha / max(1, checks)
     features = [
         _compare((name, segment), baselines[segment][name], windows[segment][name], alpha, policy)
         for segment, name in ready
@@ -233,7 +272,28 @@ def _compare(
         missing_reference=_share(reference),
         missing_threshold=max(_missing_threshold(reference, window, alpha), policy.missing_floor),
         rows=window.total,
+        outside=None if reference.limits is None else window.outside / max(1, window.present),
+        outside_threshold=_outside_threshold(reference, window, alpha, policy.outside_floor),
+        has_texts=reference.has_texts,
     )
+
+
+def _outside_threshold(
+    reference: Histogram, window: Histogram, alpha: float, floor: float
+) -> float:
+    """The share of values outside the limits that chance exceeds with at most ``alpha``.
+
+    Of any distribution, 2 / (N + 1) lies beyond the range of N values on average. The shares are
+    compared after the arcsine transform, whose variance does not depend on them; a third value
+    makes up for its error with such small counts.
+    """
+    if not reference.present or not window.present:
+        return 1.0
+    expected = min(1.0, (reference.outside + 3) / reference.present)
+    error = math.sqrt(1 / reference.present + 1 / window.present) / 2
+    angle = math.asin(math.sqrt(expected)) + NormalDist().inv_cdf(1 - alpha) * error
+    chance = math.sin(min(angle, math.pi / 2)) ** 2
+    return max(chance, reference.outside / reference.present + floor)
 
 
 def _missing_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:

@@ -10,15 +10,17 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.language.expressions import Col
+from tondo.serving.monitoring.drift import Histogram
 from tondo.training.package.answer import Answer
 from tondo.training.package.baseline import Baseline, Bins
 from tondo.training.package.columns import MatrixColumn
+from tondo.training.package.unknown import is_unknown
 
 Matrix = NDArray[np.float32]
 Counts = NDArray[np.int64]
@@ -45,14 +47,16 @@ class WatchedColumns:
     """The inputs of a model that its training data has histograms of, and its scores.
 
     ``edges`` has the inner edges of the bins of each, in the order of the rows of the counts.
+    Its limits, if it has any, are a first and a last edge; ``counted_histogram`` reads such counts.
     ``places`` are the columns of the inputs in the model's matrix, and ``parts`` the names of the
-    scores.
+    scores. ``texts`` are the rows in which unknown texts count as beyond the last edge.
     """
 
     edges: Mapping[str, Matrix]
     places: NDArray[np.intp]
     parts: tuple[str, ...]
     answer: Answer
+    texts: tuple[int, ...] = ()
     _steps: tuple[tuple[NDArray[np.intp], Matrix], ...] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -74,6 +78,8 @@ class WatchedColumns:
         values[: len(self.places)] = matrix[:, self.places].T
         for row, part in enumerate(self.parts, len(self.places)):
             values[row] = series[part]
+        for row in self.texts:
+            values[row, is_unknown(values[row])] = np.inf
         width = len(self._steps) + 2
         bins = np.where(np.isnan(values), width - 1, 0)
         for columns, edges in self._steps:
@@ -103,6 +109,25 @@ def watched_columns(
         np.array([places[name] for name in inputs], np.intp),
         tuple(scores),
         answer,
+        tuple(row for row, name in enumerate(inputs) if baseline.features[name].has_texts),
+    )
+
+
+def counted_histogram(reference: Histogram, counted: Sequence[int]) -> Histogram:
+    """A row of counts as a histogram with the bins of the training data."""
+    bins, missing = len(reference.counts), counted[-1]
+    if reference.limits is None:
+        return replace(reference, counts=tuple(counted[:bins]), missing=missing)
+    below, *counts, above = counted[: bins + 2]
+    counts[0] += below
+    counts[-1] += above
+    return replace(reference, counts=tuple(counts), missing=missing, outside=below + above)
+
+
+def histogram_in(bins: Bins) -> Histogram:
+    """A package's bins as a reference histogram."""
+    return Histogram(
+        bins.edges, bins.counts, bins.missing, bins.limits, bins.outside, bins.has_texts
     )
 
 
@@ -121,8 +146,9 @@ def _narrowed(known: Mapping[str, Bins]) -> dict[str, Matrix]:
         wide = np.array(bins.edges, np.float64)
         with np.errstate(over="ignore"):
             narrow = wide.astype(np.float32)
+            limits = np.array(bins.limits or (), np.float64).astype(np.float32)
         if np.isfinite(narrow).all() and _is_fine(wide, narrow):
-            narrowed[name] = narrow
+            narrowed[name] = np.concatenate([limits[:1], narrow, limits[1:]])
     return narrowed
 
 

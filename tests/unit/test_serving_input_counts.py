@@ -14,10 +14,15 @@ import pytest
 from tondo.app.control.input_ledger import InputLedger
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.language.expressions import Col, lit
-from tondo.serving.monitoring import histogram_of
-from tondo.serving.monitoring.input_counts import InputCounts, WatchedColumns, watched_columns
+from tondo.serving.monitoring.input_counts import (
+    InputCounts,
+    WatchedColumns,
+    counted_histogram,
+    histogram_in,
+    watched_columns,
+)
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.package.baseline import Baseline, bins_of, category_bins
+from tondo.training.package.baseline import Baseline, Bins, bins_of, category_bins
 from tondo.training.package.columns import MatrixColumn
 
 RANDOM = np.random.default_rng(5)
@@ -40,11 +45,10 @@ def _taken(watched: WatchedColumns, matrix: Any, scores: Any) -> dict[str, Any]:
     return dict(zip(names, found, strict=True))
 
 
-def _same(counts: Any, values: Any, edges: tuple[float, ...]) -> bool:
+def _same(counts: Any, values: Any, bins: Bins) -> bool:
     """Whether counts are those that a monitor finds in the same values."""
-    expected = histogram_of(values, edges)
-    bins = len(expected.counts)
-    return (tuple(counts[:bins]), counts[-1]) == (expected.counts, expected.missing)
+    reference = histogram_in(bins)
+    return counted_histogram(reference, counts.tolist()) == reference.count(values)
 
 
 def test_they_are_those_of_the_logged_values() -> None:
@@ -63,8 +67,8 @@ def test_they_are_those_of_the_logged_values() -> None:
     found = _taken(watched, np.column_stack(list(served.values())), scores)
     assert list(found) == [*training, "score"]
     for name, values in served.items():
-        assert _same(found[name], values, baseline.features[name].edges), name
-    assert _same(found["score"], scores, baseline.scores[""].edges)
+        assert _same(found[name], values, baseline.features[name]), name
+    assert _same(found["score"], scores, baseline.scores[""])
 
 
 def test_texts_lists_and_named_scores_count_too() -> None:
@@ -84,9 +88,9 @@ def test_texts_lists_and_named_scores_count_too() -> None:
     watched = watched_columns(columns, Baseline(features, parts), answer)
     found = _taken(watched, np.column_stack([items[:, 0] * 2, codes, items]), scores)
     assert list(found) == ["carrier", "last[0]", "last[1]", "score[early]", "score[late]"]
-    assert _same(found["carrier"], codes, features["carrier"].edges)
-    assert _same(found["last[1]"], items[:, 1], features["last[1]"].edges)
-    assert _same(found["score[late]"], scores[:, 1], parts["late"].edges)
+    assert _same(found["carrier"], codes, features["carrier"])
+    assert _same(found["last[1]"], items[:, 1], features["last[1]"])
+    assert _same(found["score[late]"], scores[:, 1], parts["late"])
 
 
 def test_what_a_float32_cannot_tell_apart_is_not_counted() -> None:
@@ -108,7 +112,7 @@ def test_every_row_of_a_large_request_counts() -> None:
     assert not counts._waiting
     _, found = counts.take()["d"]
     assert found[0].sum() == 5_000
-    assert found[0][9] >= 4_000  # all that is beyond the training data
+    assert found[0][11] >= 3_900  # all that is beyond the training data
 
 
 def test_many_rows_are_counted_before_anybody_takes_them() -> None:

@@ -1,32 +1,52 @@
 """Histograms of the training data, with which drift monitoring compares production.
 
-The edges are deciles of the training data. Bin ``i`` holds ``(edges[i-1], edges[i]]``.
+The edges are quantiles of the training data. Bin ``i`` holds ``(edges[i-1], edges[i]]``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 import numpy as np
 import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Floats
+from tondo.training.package.columns import OTHER, as_floats, input_values
 
 _DECILES = np.arange(1, 10) / 10
 _RARE = 0.01
 """Texts with a smaller share of the rows have no bin of their own."""
+_FEWEST = 20
+"""The fewest values for a bin of their own. Texts with fewer are frequent only by luck."""
+_MARGIN = 0.02
+"""Values that exceed the range by less than this share of its width count as within it."""
+_PRECISION = 1e-6
+"""Replicas count float32 values, which are off by less than this."""
+_LARGEST = float(np.finfo(np.float64).max)
+Limits = tuple[float, float]
 
 
 @dataclass(frozen=True, slots=True)
 class Bins:
-    """A histogram; its first and last bins are open. Null and NaN count as ``missing``."""
+    """A histogram; its first and last bins are open. Null and NaN count as ``missing``.
+
+    Values that are not in ``(limits[0], limits[1]]`` are unlike any in training: numbers beyond its
+    range, or, if it ``has_texts``, the code of unknown texts. ``outside`` of the counted values
+    would be like that if they were new. Packages of earlier releases have no limits, and count
+    unknown texts as missing.
+    """
 
     edges: tuple[float, ...]
     counts: tuple[int, ...]
     missing: int = 0
+    limits: Limits | None = None
+    outside: int = 0
+    has_texts: bool = False
 
     @property
     def missing_rate(self) -> float:
@@ -65,21 +85,90 @@ def baseline_of(data: Mapping[str, Any]) -> Baseline:
 
 
 def _bins(data: Mapping[str, Any]) -> Bins:
-    return Bins(tuple(data["edges"]), tuple(data["counts"]), data["missing"])
+    bins = Bins(tuple(data["edges"]), tuple(data["counts"]), data["missing"])
+    if (limits := data.get("limits")) is None:
+        return bins
+    return replace(bins, limits=tuple(limits), outside=data["outside"], has_texts=data["has_texts"])
 
 
 def bins_of(values: npt.ArrayLike) -> Bins:
-    """A histogram with decile bins. There are fewer if values repeat, so that none is empty."""
+    """A histogram of numbers with their range, and at most ten bins of which none is empty."""
     array = np.asarray(values, dtype=np.float64)
     present = array[~np.isnan(array)]
-    edges = np.empty(0)
-    if present.size:
-        deciles = np.unique(np.quantile(present, _DECILES, method="inverted_cdf"))
-        edges = deciles[deciles < present.max()].astype(np.float64)
-    places = np.searchsorted(edges, present, side="left")
-    counts = np.bincount(places, minlength=len(edges) + 1)
-    missing = len(array) - len(present)
-    return Bins(tuple(edges.tolist()), tuple(counts.tolist()), missing)
+    finite = present[np.isfinite(present)]
+    edges = _edges(finite) if finite.size else np.empty(0)
+    counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
+    bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(present))
+    if not finite.size:
+        return bins
+    return replace(bins, limits=_limits(finite), outside=len(present) - len(finite))
+
+
+def _edges(values: Floats) -> Floats:
+    """The deciles. If frequent values take up several, the spare edges go to the other values.
+
+    Otherwise a flag that is nearly always true would have one bin, and so would all amounts of a
+    column that is mostly zero.
+    """
+    distinct, counts = np.unique(values, return_counts=True)
+    deciles = np.quantile(values, _DECILES, method="inverted_cdf")
+    edges = set(deciles[deciles < distinct[-1]].tolist())
+    frequent = np.flatnonzero(counts * (len(_DECILES) + 1) > len(values))
+    for below in distinct[frequent[frequent > 0] - 1].tolist():  # separates it from smaller ones
+        if len(edges) < len(_DECILES):
+            edges.add(below)
+    others = values[~np.isin(values, distinct[frequent])]
+    parts = min(len(_DECILES) - len(edges) + 1, len(others) // _FEWEST)
+    if parts > 1:
+        more = np.quantile(others, np.arange(1, parts) / parts, method="inverted_cdf")
+        edges.update(more[more < distinct[-1]].tolist())
+    return np.array(sorted(edges), np.float64)
+
+
+def _limits(values: Floats) -> Limits:
+    low, high = float(values.min()), float(values.max())
+    rounding = _PRECISION * max(abs(low), abs(high), _PRECISION)
+    margin = max(_MARGIN * high - _MARGIN * low, rounding)
+    return max(low - margin, -_LARGEST), min(high + margin, _LARGEST)
+
+
+def text_bins(
+    texts: pa.ChunkedArray, categories: tuple[str, ...], edges: tuple[float, ...] | None = None
+) -> Bins:
+    """A histogram of texts, in which unknown ones are not missing but outside its limits."""
+    known, codes = _known(categories), text_codes(texts, categories)
+    bins = category_bins(codes)
+    if edges is not None:
+        counts = np.bincount(np.searchsorted(edges, codes[~np.isnan(codes)]), None, len(edges) + 1)
+        bins = replace(bins, edges=edges, counts=tuple(counts.tolist()))
+    frequencies = pc.value_counts(texts.drop_null())
+    rows = np.asarray(frequencies.field("counts"))
+    is_known = np.asarray(pc.is_in(frequencies.field("values"), pa.array(known, texts.type)))
+    # Leave-one-out, as in the Good-Turing estimate: without one of its rows, a text that barely
+    # made it into the categories would be unknown. New rows have that many more unknown texts.
+    cutoff = min(rows[~is_known].max(initial=1), rows[is_known].min(initial=len(texts)))
+    outside = int(rows[~is_known | (rows <= cutoff + 1)].sum())
+    return replace(bins, limits=(-0.5, len(known) - 0.5), outside=outside, has_texts=True)
+
+
+def text_codes(texts: pa.ChunkedArray, categories: tuple[str, ...]) -> Floats:
+    """The index of each text among the categories; one more than the last for an unknown text."""
+    known = _known(categories)
+    codes = pc.index_in(texts, pa.array(known, texts.type)).fill_null(len(known))
+    return as_floats(pc.if_else(pc.is_valid(texts), codes, None))
+
+
+def _known(categories: tuple[str, ...]) -> tuple[str, ...]:
+    return categories[:-1] if categories[-1:] == (OTHER,) else categories
+
+
+def binned_values(
+    rows: pa.Table, name: str, categories: tuple[str, ...] | None, has_texts: bool
+) -> Floats:
+    """The values of an output for its bins. Without ``has_texts``, unknown texts are missing."""
+    if categories is not None and has_texts:
+        return text_codes(rows.column(name), categories)
+    return input_values(rows, name, categories)
 
 
 def category_bins(codes: Floats) -> Bins:
@@ -89,7 +178,8 @@ def category_bins(codes: Floats) -> Bins:
     for drift, which grows with the number of bins.
     """
     present = codes[~np.isnan(codes)]
-    shares = np.bincount(present.astype(np.int64)) / max(1, present.size)
-    edges = np.arange(min((shares >= _RARE).sum(), len(shares) - 1), dtype=np.float64)
+    rows = np.bincount(present.astype(np.int64))
+    frequent = (rows >= max(_RARE * present.size, _FEWEST)).sum()
+    edges = np.arange(min(frequent, len(rows) - 1), dtype=np.float64)
     counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
     return Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(codes) - len(present))

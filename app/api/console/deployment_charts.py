@@ -20,7 +20,7 @@ from tondo.app.monitoring.acting import results
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_moment
 from tondo.features.durations import DAY, MINUTE
-from tondo.serving.monitoring.input_counts import score_name
+from tondo.serving.monitoring.input_counts import counted_histogram, histogram_in, score_name
 from tondo.training.evaluation_page.charts import Chart, Mark
 from tondo.training.package import Bins, load_package
 
@@ -76,9 +76,10 @@ def _scores(platform: Platform, family: str, versions: Iterable[int], since: int
 
 def _medians(spans: Sequence[Seen], name: str, learned: Bins) -> Iterator[tuple[int, float]]:
     for span in spans:
-        counts = span.counts[name].tolist()[: len(learned.counts)] if name in span.counts else []
-        if any(counts):
-            yield span.start, median_of(learned, counts)
+        if name in span.counts:
+            counts = counted_histogram(histogram_in(learned), span.counts[name].tolist()).counts
+            if any(counts):
+                yield span.start, median_of(learned, counts)
 
 
 def _monitors(platform: Platform, family: str) -> list[str]:

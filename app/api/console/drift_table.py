@@ -56,4 +56,5 @@ def drift_table(results: Sequence[Data], segment: str) -> Data:
 def _strength(column: Data | None) -> float | None:
     if column is None:
         return None
-    return float(column["psi"] / column["psiThreshold"]) if column["psiThreshold"] else 0.0
+    pairs = ((column.get(name), column.get(f"{name}Threshold")) for name in ("psi", "outside"))
+    return max((float(value / limit) for value, limit in pairs if value and limit), default=0.0)

@@ -32,6 +32,7 @@ from tondo.training.package.columns import (
     output_types,
 )
 from tondo.training.package.own_code.main import NUMBER, frame_of
+from tondo.training.package.unknown import UNKNOWN
 
 
 def whole_columns(
@@ -104,7 +105,7 @@ def frame_of_values(plan: ServicePlan, columns: Sequence[MatrixColumn], table: p
 def coding(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callable[[Matrix], Matrix]:
     """Returns a function that turns values into numbers, with which drift is measured.
 
-    Texts become their places among the categories. What has none is missing, as lists are.
+    Texts become their places among the categories. Lists, and texts without any, are missing.
     """
     codes, kinds = category_codes(columns), kinds_of(plan, columns)
 
@@ -114,7 +115,8 @@ def coding(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Callable[[Matr
             if kind == NUMBER:
                 coded[:, place] = matrix[:, place].astype(np.float64)
             elif name in codes:
-                coded[:, place] = [codes[name].get(text, np.nan) for text in matrix[:, place]]
+                known, texts = codes[name], matrix[:, place]
+                coded[:, place] = [np.nan if t is None else known.get(t, UNKNOWN) for t in texts]
         return coded
 
     return numbers
