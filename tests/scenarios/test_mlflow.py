@@ -19,7 +19,6 @@ import pandas as pd
 
 orders = pd.read_csv("data/orders.csv").dropna()
 rows, label = orders[["amount", "items"]].astype(float), orders.returned.astype(str) == "True"
-mlflow.set_experiment("returns")
 one = pd.DataFrame({"amount": [46.32], "items": [1.0]})
 """
 SCRIPTS = {
@@ -43,6 +42,7 @@ print(model.predict(xgboost.DMatrix(one))[0])
     "lightgbm": """
 import lightgbm
 
+mlflow.set_experiment("returns")
 mlflow.lightgbm.autolog(registered_model_name="returns-lightgbm")
 settings = {"objective": "binary", "verbose": -1}
 model = lightgbm.train(settings, lightgbm.Dataset(rows, label), 20)
@@ -131,7 +131,7 @@ def test_a_script_runs_unchanged(team: Installation, flavour: str) -> None:
     """Its run is among those of the platform, and its model can be served."""
     done = team.run(team.python, "-W", "ignore", "-c", READ + SCRIPTS[flavour])
     assert done.returncode == 0, done.stderr
-    run = team.api.runs("returns")[0]
+    run = team.api.runs("returns" if "set_experiment" in SCRIPTS[flavour] else "Default")[0]
     assert (run["phase"], run["by"]) == ("Succeeded", "key:tracked")
     if flavour in SERVED:
         named = f"models:/returns-{flavour}/1"

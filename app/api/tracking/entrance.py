@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
 from http.client import responses
 from typing import Any
 
@@ -20,6 +21,7 @@ from tondo.app.api.callers import Callers
 from tondo.app.api.entrance import App, Message, Receive, Scope, Send
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.audit import entry_of, is_logging, is_read, json_object, note_answer
+from tondo.app.api.tracking.default_experiment import NAME, with_default_experiment
 from tondo.app.api.tracking.workspaces import workspace_of
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.operations.permissions import refuse_without
@@ -83,6 +85,9 @@ class Tracking:
         caller.set(who)
         workspace = await self._workspace(project)
         inner = {**scope, "path": path, "root_path": "", "headers": _sent(scope, workspace)}
+        if project:
+            default_id = partial(self._default_experiment, project)
+            inner, receive = await with_default_experiment(inner, receive, default_id)
         if not is_write:
             await self._mlflow(inner, receive, send)
         elif is_logging(scope["method"], path):
@@ -112,6 +117,18 @@ class Tracking:
             if "workspace" in made or made.get("error_code") == "RESOURCE_ALREADY_EXISTS":
                 self._made.add(name)
         return name
+
+    async def _default_experiment(self, project: str) -> str:
+        """The id of a project's default experiment, which is created when it is first needed."""
+        find = partial(self._told, project, "experiments/get-by-name", experiment_name=NAME)
+        if "experiment" not in (answer := await find()):
+            path, headers = (
+                "/api/2.0/mlflow/experiments/create",
+                {_WORKSPACE: workspace_of(project)},
+            )
+            await self._ask("POST", path, json={"name": NAME}, headers=headers)
+            answer = await find()  # also if another request was faster
+        return str(answer.get("experiment", {}).get("experiment_id", 0))
 
     async def _write(self, scope: Scope, receive: Receive, send: Send, project: str) -> None:
         """Passes a change on once it is in the audit log, and answers once its outcome is."""

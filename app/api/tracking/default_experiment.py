@@ -1,0 +1,58 @@
+"""Gives each workspace the default experiment that MLflow's clients expect.
+
+A script that sets no experiment uses the id 0, which exists only in the workspace ``default``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+from urllib.parse import parse_qsl, urlencode
+
+import orjson
+from starlette.requests import Request
+
+from tondo.app.api.entrance import Message, Receive, Scope
+from tondo.app.api.tracking.audit import json_object
+
+NAME = "Default"
+_ZERO = ("0", 0)
+_ID, _IDS = "experiment_id", "experiment_ids"
+_FILES = "/api/2.0/mlflow-artifacts"
+
+
+async def with_default_experiment(
+    scope: Scope, receive: Receive, default_id: Callable[[], Awaitable[str]]
+) -> tuple[Scope, Receive]:
+    """The request with the workspace's own default experiment wherever it names experiment 0."""
+    if scope["path"].startswith(_FILES):  # uploads are streamed, and name no experiment
+        return scope, receive
+    query = parse_qsl(scope["query_string"].decode("latin-1"), keep_blank_values=True)
+    body = await Request(scope, receive).body()
+    fields = json_object(body)
+    if _names_zero(fields):
+        body = orjson.dumps(_replaced(fields, await default_id()))
+        headers = [pair for pair in scope["headers"] if pair[0] != b"content-length"]
+        scope = {**scope, "headers": [*headers, (b"content-length", b"%d" % len(body))]}
+    if any(_names_zero({name: value}) for name, value in query):
+        own = await default_id()
+        query = [(name, _replaced({name: value}, own)[name]) for name, value in query]
+        scope = {**scope, "query_string": urlencode(query).encode()}
+
+    async def replay() -> Message:
+        return {"type": "http.request", "body": body, "more_body": False}
+
+    return scope, replay
+
+
+def _names_zero(fields: dict[str, Any]) -> bool:
+    return _replaced(fields, "") != fields
+
+
+def _replaced(fields: dict[str, Any], own: str) -> dict[str, Any]:
+    def replaced(value: Any) -> Any:
+        if isinstance(value, list):
+            return [replaced(each) for each in value]
+        return own if value in _ZERO else value
+
+    return fields | {name: replaced(fields[name]) for name in (_ID, _IDS) if name in fields}
