@@ -10,6 +10,7 @@ import numpy as np
 import pytest
 
 from tests.unit.test_training_pipelines import NUMBERS, dataset, packaged
+from tondo.features.errors import BadInput
 from tondo.training.dataset import Dataset
 from tondo.training.package.mlflow import file_in
 from tondo.training.package.own_code.process import CodeFailed
@@ -31,6 +32,8 @@ rows = pd.DataFrame(np.ones((2, 4)), columns={NUMBERS})
 class Sum(mlflow.pyfunc.PythonModel):
     def predict(self, context, model_input, params=None):
         total = model_input.sum(axis=1) / 1e4
+        if kind == "classes":
+            return (total > 0.1).astype(int)
         return total.map(str) + " late" if kind == "texts" else total
 
 
@@ -84,6 +87,14 @@ def test_answers_that_are_no_numbers_are_refused(dataset: Dataset, tmp_path: Pat
     """With the way that works: a class that makes numbers of them."""
     fitted = model_in(saved(tmp_path, "texts")[0], dataset)
     with pytest.raises(CodeFailed, match="custom_model"):
+        packaged(tmp_path, dataset, fitted)
+
+
+@pytest.mark.thorough
+def test_classes_are_no_probabilities(dataset: Dataset, tmp_path: Path) -> None:
+    """MLflow calls a classifier's ``predict``, which answers 0 or 1."""
+    fitted = model_in(saved(tmp_path, "classes")[0], dataset)
+    with pytest.raises(BadInput, match="only ever answers 0 or 1"):
         packaged(tmp_path, dataset, fitted)
 
 

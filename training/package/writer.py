@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.features.errors import Conflict
+from tondo.features.errors import BadInput, Conflict
 from tondo.features.plan import ServicePlan
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
@@ -18,6 +19,8 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.columns import MatrixColumn, category_sizes
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.manifest import Manifest, Parity
+from tondo.training.package.own_code.archive import read_about
+from tondo.training.package.own_code.independence import check_independence
 from tondo.training.package.package import (
     BASELINE,
     MANIFEST,
@@ -60,7 +63,8 @@ class PackageContent:
 def write_package(folder: Path, content: PackageContent) -> Package:
     """Writes a package into a new folder and loads it.
 
-    Raises Conflict if the folder exists, DamagedData if the model does not answer as it promises.
+    Raises Conflict if the folder exists, DamagedData if the model does not answer as it promises,
+    and BadInput if its own code answers for a row depending on others.
 
     The parity check chooses the runtime that will serve the model. For two towers, the folders
     ``query`` and ``item`` have a package of each side.
@@ -75,12 +79,8 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     outputs = outputs_of(content.plan, content.samples)
     matrix = compiler_for(content.framework)(content.plan, content.columns)(outputs)
     parity = _parity(folder, content, matrix)
-    runtime = with_retries(lambda: open_runtime(parity.served, folder, content.answer))
-    sampled = runtime.predict(matrix)
-    content.answer.check(sampled)
+    sampled, tested = _checked_scores(folder, content, parity, matrix)
     write_samples(folder, outputs, sampled)
-    tested = runtime.predict(content.score_rows)
-    content.answer.check(tested)
     scores = content.answer.series(tested)
     baseline = Baseline(content.reference, {name: bins_of(part) for name, part in scores.items()})
     (folder / BASELINE).write_bytes(orjson.dumps(baseline.data()))
@@ -99,6 +99,26 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     for name, side in sides_of(content, folder / FILES[content.framework]).items():
         write_package(folder / name, side)
     return load_package(folder, tree_digest(folder))
+
+
+def _checked_scores(
+    folder: Path, content: PackageContent, parity: Parity, samples: Matrix
+) -> tuple[Floats, Floats]:
+    """The scores of the samples and of the ``score_rows``. Raises an error for unsound ones."""
+    runtime = with_retries(lambda: open_runtime(parity.served, folder, content.answer))
+    sampled, tested = runtime.predict(samples), runtime.predict(content.score_rows)
+    content.answer.check(sampled)
+    content.answer.check(tested)
+    if content.framework == "python":
+        check_independence(runtime, samples, sampled)
+        is_of_mlflow = read_about(folder / FILES["python"])["class"] == "saved:Saved"
+        if is_of_mlflow and content.answer.kind == "probability" and np.isin(tested, (0, 1)).all():
+            raise BadInput(
+                "the model only ever answers 0 or 1, which are classes and not probabilities",
+                "Log it as an mlflow.pyfunc.PythonModel whose predict returns "
+                "predict_proba(rows)[:, 1], or do that in a class for custom_model.",
+            )
+    return sampled, tested
 
 
 def _parity(folder: Path, content: PackageContent, samples: Matrix) -> Parity:

@@ -37,12 +37,14 @@ def custom_model(
     """A model that answers with a class of the project, as the result of a ``train`` step.
 
     ``predict(rows)`` gets a data frame with the columns of the model, and returns a number for
-    each row, or one for each part of the answer. Before, ``load(folder)`` gets a folder with the
-    ``files``, whose path is absolute or relative to the project. The class runs in a process of
-    its own, which is replaced if it has more ``memory`` (bytes) or takes longer for an answer than
-    ``time_limit`` (µs). Requests that wait are answered together, as many as it can answer within
-    ``batch_time`` (µs). ``requirements`` are packages that it needs in other versions than the
-    platform has, such as ``scikit-learn==1.5.2``.
+    each row, or one for each part of the answer. The index and the column names of a result say
+    which row and part a number is for. No answer may depend on the other rows.
+
+    Before, ``load(folder)`` gets a folder with the ``files``, whose path is absolute or relative to
+    the project. The class runs in a process of its own, which is replaced if it has more ``memory``
+    (bytes) or takes longer for an answer than ``time_limit`` (µs). Requests that wait are answered
+    together, as many as it can answer within ``batch_time`` (µs). ``requirements`` are packages
+    that it needs in other versions than the platform has, such as ``scikit-learn==1.5.2``.
     """
     predict = getattr(kind, "predict", None)
     source = getattr(getattr(predict, "__code__", None), "co_filename", "")
@@ -69,7 +71,12 @@ def packed_code(
     files: Mapping[str, Path],
 ) -> FittedModel:
     """A model of a class; ``about`` names it and its limits. Its files are given by their names."""
-    about = {**about, "columns": kinds_of(dataset.plan, dataset.inputs), "load_limit": 2 * MINUTE}
+    about = {
+        **about,
+        "columns": kinds_of(dataset.plan, dataset.inputs),
+        "load_limit": 2 * MINUTE,
+        "strict_names": True,  # earlier packages take returned columns of other names by position
+    }
     content = {f"{CODE}/{name}": file for name, file in code.items()}
     content |= {f"{FILES}/{name}": file for name, file in files.items()}
     return FittedModel(

@@ -9,6 +9,7 @@ import ctypes
 import importlib
 import json
 import os
+import re
 import resource
 import signal
 import struct
@@ -30,6 +31,7 @@ CODE, FILES = "code", "files"
 """The folders with its code, and with what its class loads."""
 NUMBER = "number"
 """The kind of a column whose values are numbers or bools."""
+_POSITIVE = ("1.0", "true", "yes")
 _PR_SET_PDEATHSIG = 1
 SIZES = struct.Struct("<QQ")
 
@@ -92,23 +94,135 @@ def _loaded(folder: Path, about: Mapping[str, Any]) -> Any:
     return model
 
 
-def _answer(model: Any, about: Mapping[str, Any], header: Any, content: bytes) -> Any:
-    numbers = np.frombuffer(content).reshape(header["rows"], -1).copy()
-    rows = frame_of(about["columns"], numbers, header["others"])
-    return np.ascontiguousarray(model.predict(rows), np.float64)
+class Predictor:
+    """Asks a model, and puts its answers in the order of the rows and of the answer's names.
+
+    ``about`` has the model's ``columns``, and the ``answer`` with its kind and names.
+    """
+
+    def __init__(self, model: Any, about: Mapping[str, Any]) -> None:
+        self._model, self._columns = model, about["columns"]
+        self._answer = about.get("answer", {})
+        self._is_strict = about.get("strict_names", False)
+        self._follows_index: bool | None = None
+        self._orders: dict[tuple[Any, ...], int | list[int]] = {}
+
+    def predict(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> Any:
+        """The scores of some rows, given as for ``frame_of``."""
+        scores, index = self._ask(numbers, others)
+        if index is None:
+            return scores
+        aligned = scores[np.argsort(index)]
+        if self._follows_index is None:
+            self._find_meaning_of_index(numbers, others, scores, aligned)
+        return scores if self._follows_index is False else aligned
+
+    def _ask(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> tuple[Any, Any]:
+        """The scores as returned, and their index if it has the rows in another order."""
+        result = _labelled(self._model.predict(frame_of(self._columns, numbers.copy(), others)))
+        if not isinstance(result, (pd.Series, pd.DataFrame)):
+            return np.ascontiguousarray(result, np.float64), None
+        if isinstance(result, pd.DataFrame):
+            columns = tuple(result.columns)
+            if columns not in self._orders:
+                self._orders = {columns: self._chosen(list(columns))}
+            result = result.iloc[:, self._orders[columns]]
+        scores = np.ascontiguousarray(result.to_numpy(np.float64, na_value=np.nan))
+        index = result.index
+        if index.is_monotonic_increasing or index.dtype.kind not in "iu":
+            return scores, None
+        is_permutation = np.array_equal(np.sort(index), np.arange(len(numbers)))
+        return scores, index.to_numpy() if is_permutation else None
+
+    def _find_meaning_of_index(
+        self, numbers: Any, others: Mapping[str, Sequence[Any]], scores: Any, aligned: Any
+    ) -> None:
+        """Asks about one row alone, once, to see whether the index says which row is meant.
+
+        It may be left over from a merge instead, after which the code restored the order itself.
+        """
+        differences = np.nan_to_num(np.abs(scores - aligned)).reshape(len(scores), -1).max(axis=1)
+        row = int(differences.argmax())
+        if differences[row]:
+            one = slice(row, row + 1)
+            alone, _ = self._ask(numbers[one], {name: v[one] for name, v in others.items()})
+            by_position, by_index = (np.abs(alone - each[one]).max() for each in (scores, aligned))
+            self._follows_index = not by_position < by_index
+
+    def _chosen(self, columns: list[Any]) -> int | list[int]:
+        """The index of the column for each part of the answer, or of the one for a single part."""
+        kind, names = self._answer.get("kind"), self._answer.get("names", [])
+        everything = list(range(len(columns)))
+        if len(names) < 2:
+            positive = [i for i, column in enumerate(columns) if _spelled(column) in _POSITIVE]
+            if kind == "probability" and len(columns) == 2 and len(positive) == 1:
+                return positive[0]
+            return 0 if len(columns) == 1 and kind != "embedding" else everything
+        indexes = [_column_named(name, columns) for name in names]
+        known = [index for index in indexes if index is not None]
+        if len(set(known)) == len(names):
+            return known
+        if columns == everything:  # pandas numbers the columns of an array
+            return everything
+        fits = all(index in (None, part) for part, index in enumerate(indexes))
+        # Quantiles are sorted afterwards, so their order cannot be wrong.
+        if fits and (not self._is_strict or kind == "quantiles" or len(known) == len(names) - 1):
+            return everything
+        raise ValueError(
+            f"predict returned the columns {', '.join(map(str, columns))}, but the answer has "
+            f"{', '.join(names)}: give them these names, or return an array in this order"
+        )
+
+
+def _labelled(result: Any) -> Any:
+    """A result that has names or an index, as a data frame or series; others as they are."""
+    if isinstance(result, (np.ndarray, pd.Series, pd.DataFrame)):
+        return result
+    if isinstance(result, Mapping):  # columns by name, or a number for each row by its index
+        is_by_row = all(np.isscalar(value) for value in result.values())
+        return pd.Series(result) if is_by_row else pd.DataFrame(result)
+    if isinstance(result, list) and result and isinstance(result[0], Mapping):
+        return pd.DataFrame(result)
+    # Tables of Arrow, and frames of Polars.
+    if names := getattr(result, "column_names", None) or getattr(result, "columns", None):
+        return pd.DataFrame({name: np.asarray(result[name]) for name in names})
+    return result
+
+
+def _column_named(name: str, columns: Sequence[Any]) -> int | None:
+    """The only column with this name, or else with this name as a word, as in ``p_late``."""
+    word = re.compile(rf"(?<![a-z0-9.]){re.escape(name.lower())}(?![a-z0-9.])")
+    for is_match in (
+        lambda column: str(column) == name,
+        lambda column: _spelled(column) == _spelled(name),
+        lambda column: word.search(str(column).lower()),
+    ):
+        if matches := [index for index, column in enumerate(columns) if is_match(column)]:
+            return matches[0] if len(matches) == 1 else None
+    return None
+
+
+def _spelled(name: Any) -> str:
+    """One spelling for names such as ``True`` and ``true``, or ``1`` and ``1.0``."""
+    try:
+        return repr(float(str(name)))
+    except ValueError:
+        return str(name).lower()
 
 
 def _serve(stream: Any, folder: Path) -> None:
     about = json.loads((folder / ABOUT).read_bytes())
     try:
-        model = _loaded(folder, about)
+        predictor = Predictor(_loaded(folder, about), about)
     except BaseException:
         send(stream, {"error": traceback.format_exc()})
         return
     send(stream, {})
     while message := receive(stream):
+        header, content = message
         try:
-            scores = _answer(model, about, *message)
+            numbers = np.frombuffer(content).reshape(header["rows"], -1)
+            scores = predictor.predict(numbers, header["others"])
         except Exception:
             send(stream, {"error": traceback.format_exc()})
         else:

@@ -166,6 +166,8 @@ class _Desk:
                 with ZipFile(self._path) as archive:
                     archive.extractall(place)
                 self._about = orjson.loads((self._folder / ABOUT).read_bytes())
+                self._about["answer"] = self._answer.data()
+                (self._folder / ABOUT).write_bytes(orjson.dumps(self._about))
                 self._batch_seconds = self._about.get("batch_time", _BATCH_TIME) / SECOND
                 self.process = ModelProcess(self._folder, self._about)
             except Exception as error:
@@ -254,7 +256,10 @@ class _Desk:
             self._broken = "it has more memory than its limit"
         expected = self._answer.shape(len(matrix))
         if scores.shape != expected:
-            raise CodeFailed(f"predict returned the shape {scores.shape}, not {expected}")
+            what = f"predict returned the shape {scores.shape}, not {expected}"
+            if scores.shape[:1] != expected[:1]:
+                what += ": it must answer for every row once, so drop or repeat none of its index"
+            raise CodeFailed(what)
         return scores, seconds
 
     def _mend(self) -> None:

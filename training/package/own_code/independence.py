@@ -1,0 +1,83 @@
+"""Checks that code of a model's own answers for a row whatever other rows come with it.
+
+Training measures a model on large batches, while a replica passes it single rows, or those of
+several requests at once. An answer that depends on the batch would differ between the two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+import numpy as np
+import numpy.typing as npt
+
+from tondo.features.errors import BadInput
+from tondo.training.package.arrays import Floats, Ints, Matrix
+from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
+from tondo.training.package.runtimes.port import Runtime
+
+_ROWS, _ALONE, _GAPS = 24, 4, 16
+_TOLERANCE = 1e-4
+"""Libraries that compute in float32 round differently for batches of another size."""
+_INDEPENDENT = (
+    "Compute each answer from its own row. Learn means, ranks and category codes in training, "
+    "and read them in load."
+)
+_ORDERED = (
+    "Return the answers in the order of the rows, or as a Series that keeps their index: "
+    "reset_index, merge and to_numpy drop it."
+)
+
+
+def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
+    """Raises BadInput if the ``scores`` of some rows change with their order or their company."""
+    if not _are_same(runtime.predict(rows), scores).all():
+        raise BadInput(
+            "the model gives other answers when it is asked about the same rows again",
+            "Keep no state between calls of predict, and turn off randomness such as dropout.",
+        )
+    for how, chosen, hint in _batches(rows):
+        _compare(how, runtime.predict(rows[chosen]), scores[chosen], hint)
+    # A gap is often filled from the other rows, and the samples may have none. Code that refuses
+    # gaps fails in plain sight, which is no reason to refuse it.
+    with suppress(CodeFailed, ProcessEnded):
+        gaps = _with_gaps(rows)
+        together = runtime.predict(np.concatenate([gaps, rows[:_ROWS]]))
+        for index in range(len(gaps)):
+            alone = slice(index, index + 1)
+            how = "when a row with a missing value is alone"
+            _compare(how, runtime.predict(gaps[alone]), together[alone], _INDEPENDENT)
+
+
+def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
+    """Other batches of the same rows: a description, the indexes, and the hint if they fail."""
+    shuffled = np.random.default_rng(0).permutation(len(rows))
+    yield "when the rows come in another order", shuffled, _ORDERED
+    for index in shuffled[:_ALONE]:
+        yield "when it is alone", np.array([index]), _INDEPENDENT
+    yield "among other rows", shuffled[-_ROWS:], _INDEPENDENT
+    yield "when rows are repeated", np.tile(shuffled[:_ALONE], 2), _INDEPENDENT
+
+
+def _with_gaps(rows: Matrix) -> Matrix:
+    """A row for each of the first columns, in which that column is missing."""
+    count = min(rows.shape[1], _GAPS)
+    gaps = rows[np.arange(count) % len(rows)]
+    gaps[np.arange(count), np.arange(count)] = None
+    return gaps
+
+
+def _compare(how: str, scores: Floats, expected: Floats, hint: str) -> None:
+    differs = ~_are_same(scores, expected)
+    if differs.any():
+        raise BadInput(
+            f"the model's answer for a row depends on its batch: {expected[differs][0]:.4g} "
+            f"becomes {scores[differs][0]:.4g} {how}",
+            hint,
+        )
+
+
+def _are_same(scores: Floats, expected: Floats) -> npt.NDArray[np.bool_]:
+    size = np.abs(expected[np.isfinite(expected)]).max(initial=0.0)
+    return np.asarray(np.isclose(scores, expected, _TOLERANCE, _TOLERANCE * size, equal_nan=True))
