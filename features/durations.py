@@ -34,8 +34,8 @@ def plain(number: Any) -> Any:
 
 
 def _with_unit(number: Any, unit: int = 1) -> Any:
-    if isinstance(number, Integral) and unit == 1:
-        return Duration(int(number))
+    if isinstance(number, Integral):  # days(7) // 1000 is a number of milliseconds
+        return Duration(int(number)) if unit == 1 else number
     return ScaledDuration(number, unit) if isinstance(number, Real) else number
 
 

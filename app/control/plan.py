@@ -24,7 +24,7 @@ from tondo.app.control.policies import (
 )
 from tondo.app.control.resources import Resource, Stored
 from tondo.app.control.trials import has_stopped
-from tondo.app.control.unit_warnings import corrected, unit_warnings
+from tondo.app.control.unit_warnings import UnitCheck
 from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.errors import DefinitionError
 from tondo.features.library import Library
@@ -113,12 +113,12 @@ def plan(
     check_limits(former, after)
     check_tiers(former, after)
     consequences = Consequences(after, sizes or {}, library, hidden)
-    with_new_units = corrected(former, after)
+    units = UnitCheck(former, after)
     changes, writes = [], list[Put | Delete]()
     for address, resource in new.items():
         stored = before.get(address)
         former_form = stored.resource if stored else None
-        change = _change(former_form, resource, consequences, address in with_new_units)
+        change = _change(former_form, resource, consequences, units.corrects(address))
         changes.append(change)
         if change.action != UNCHANGED:
             writes.append(Put(resource, stored.version if stored else 0))
@@ -131,7 +131,7 @@ def plan(
     warnings = (
         *consequences.warnings(new),
         *unstaged(after, new),
-        *unit_warnings(former, after, hidden),
+        *units.warnings(hidden),
         *over(visible),
         *_shared_storage(written, [each for each in after if each.address not in hidden]),
     )

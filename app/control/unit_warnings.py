@@ -18,48 +18,50 @@ from tondo.features.language.expressions import DurationLit, Lit
 from tondo.features.language.units import Quantity, Units
 from tondo.features.naming import short_name
 
+_View = FeatureView | RequestView
 _LENGTHS = ("ttl", "lag", "lateness", "max_staleness")
 
 
-def unit_warnings(
-    before: Sequence[Resource], after: Sequence[Resource], hidden: Collection[str] = ()
-) -> Iterator[str]:
-    """Warnings about applied and new definitions, except those with an address in ``hidden``.
+class UnitCheck:
+    """Compares the units in the applied definitions with those in the planned ones.
 
     Earlier releases stored ``days(7)`` as a plain number of µs, even next to seconds.
     """
-    old, new = _Definitions.of(before), _Definitions.of(after)
-    for address, definition in new.by_address.items():
-        if address in hidden:
-            continue
-        constants = new.constants(definition)
-        applied = old.constants(old.by_address[address]) if address in old.by_address else {}
-        for feature in {**applied, **constants}:
-            place = f"{address}: {feature}"
-            yield from _confused(place, applied.get(feature, []), constants.get(feature, []))
-        for name, length in _lengths(definition):
-            if length > 1 and (length % MILLISECOND or lacks_unit(length)):
-                yield (
-                    f"{address}: {name} is only {duration(length)}, because a bare number means "
-                    "microseconds. Write it with seconds(), hours() or days()."
-                )
 
+    def __init__(self, before: Sequence[Resource], after: Sequence[Resource]) -> None:
+        new = {r.address: d for r in after if (d := r.definition) is not None}
+        specs = {r.address: r.spec for r in after if r.address in new}
+        changed = [r for r in before if r.address in new and r.spec != specs[r.address]]
+        self._applied = {r.address: r.definition for r in changed}
+        self._new, self._old = _Definitions.of(new), _Definitions.of({**new, **self._applied})
 
-def corrected(before: Sequence[Resource], after: Sequence[Resource]) -> set[str]:
-    """The addresses of the request views whose values change only because of their units.
+    def corrects(self, address: str) -> bool:
+        """Whether a view's values change because of its units.
 
-    Their fingerprints cannot show that if the seconds come from another view.
-    """
-    if not any(resource.kind == "RequestView" for resource in before):
-        return set()
-    old, new = _Definitions.of(before), _Definitions.of(after)
-    return {
-        address
-        for address, view in new.by_address.items()
-        if isinstance(view, RequestView)
-        and address in old.by_address
-        and old.converted(old.by_address[address]).fingerprint != new.converted(view).fingerprint
-    }
+        Its fingerprint cannot show that if the seconds come from another view, or from a source
+        without a schema.
+        """
+        old, new = self._applied.get(address), self._new.by_address.get(address)
+        if not isinstance(old, _View) or not isinstance(new, _View):
+            return False
+        return bool(self._old.converted(old).fingerprint != self._new.converted(new).fingerprint)
+
+    def warnings(self, hidden: Collection[str] = ()) -> Iterator[str]:
+        """The warnings about all definitions, except those with an address in ``hidden``."""
+        for address, definition in self._new.by_address.items():
+            if address in hidden:
+                continue
+            planned = self._new.constants(definition)
+            applied = self._old.constants(self._applied.get(address))
+            for name in {**applied, **planned}:
+                place = f"{address}: {name}"
+                yield from _confused(place, applied.get(name, []), planned.get(name, []))
+            for name, length in _lengths(definition):
+                if length > 1 and (length % MILLISECOND or lacks_unit(length)):
+                    yield (
+                        f"{address}: {name} is only {duration(length)}, because a bare number "
+                        "means microseconds. Write it with seconds(), hours() or days()."
+                    )
 
 
 def _confused(place: str, applied: Sequence[Lit], planned: Sequence[Lit]) -> Iterator[str]:
@@ -107,14 +109,13 @@ class _Definitions:
     """Definitions by address, and views by every name under which request views can read them."""
 
     by_address: Mapping[str, Any]
-    views: Mapping[str, FeatureView | RequestView]
+    views: Mapping[str, _View]
 
     @classmethod
-    def of(cls, resources: Sequence[Resource]) -> _Definitions:
-        by_address = {r.address: d for r in resources if (d := r.definition) is not None}
-        views: dict[str, FeatureView | RequestView] = {}
+    def of(cls, by_address: Mapping[str, Any]) -> _Definitions:
+        views: dict[str, _View] = {}
         for definition in by_address.values():
-            if isinstance(definition, FeatureView | RequestView):
+            if isinstance(definition, _View):
                 views[definition.name] = definition
                 views.setdefault(short_name(definition.name), definition)
             elif isinstance(definition, FeatureService):
@@ -124,7 +125,7 @@ class _Definitions:
     def constants(self, definition: Any) -> dict[str, list[Lit]]:
         """The constants that each feature or rule of a definition combines with seconds."""
         with suppress(DefinitionError):  # the plan itself reports definitions that are invalid
-            if isinstance(definition, FeatureView | RequestView):
+            if isinstance(definition, _View):
                 return self._units(definition, ()).constants
             if isinstance(definition, Source) and isinstance(definition.expect, Expect):
                 rules, units = definition.expect.rows, Units(definition.schema or {})
@@ -132,19 +133,21 @@ class _Definitions:
                 return units.constants
         return {}
 
-    def converted(self, view: RequestView) -> RequestView:
+    def converted(self, view: Any) -> Any:
         """The view as a service computes it."""
         with suppress(DefinitionError):
-            units = Units(view.request, self._other_features(view, (view.name,)))
+            units = self._inputs(view, ())
             features = units.convert_all(view.name, view.features, view.evaluation_order())
             return replace(view, features=features)
         return view
 
-    def _units(self, view: FeatureView | RequestView, path: tuple[str, ...]) -> Units:
+    def _inputs(self, view: _View, path: tuple[str, ...]) -> Units:
         if isinstance(view, FeatureView):
-            units = Units(_columns(view))
-        else:
-            units = Units(view.request, self._other_features(view, (*path, view.name)))
+            return Units(_columns(view))
+        return Units(view.request, self._other_features(view, (*path, view.name)))
+
+    def _units(self, view: _View, path: tuple[str, ...]) -> Units:
+        units = self._inputs(view, path)
         units.convert_all(view.name, view.features, view.evaluation_order())
         return units
 

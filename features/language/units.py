@@ -181,7 +181,9 @@ class Units:
         for ratio, factor in (expr.args, expr.args[::-1]):
             if _number(factor) == SECOND and isinstance(ratio, Call) and ratio.op == "div":
                 seconds, divisor = ratio.args
-                if isinstance(divisor, Lit) and self._leaf(divisor).unit in (0, 1):
+                # With seconds(1), it could also be a conversion to microseconds.
+                is_constant = isinstance(divisor, Lit) and divisor.value != SECOND
+                if is_constant and self._leaf(divisor).unit in (0, 1):
                     term = self._term(seconds)
                     return term.expr is seconds and term.quantity.unit == SECOND
         return False
@@ -196,6 +198,8 @@ class Units:
         lengths = [term.quantity for term in terms if term.kind is Kind.LENGTH]
         units = {length.unit for length in lengths}
         if any(length.needs_unit for length in lengths):
+            if kinds != {Kind.LENGTH} and units == {MILLISECOND}:
+                return terms, _UNKNOWN  # days(7) / 1000 names the other side's unit
             if kinds != {Kind.LENGTH}:
                 raise _unclear(terms)
             if len(units) == 1:
@@ -309,7 +313,8 @@ def _product(a: _Term, b: _Term, *, is_quotient: bool = False) -> Quantity:
     if Kind.RATIO in kinds and not is_quotient and SECOND in (_number(a.expr), _number(b.expr)):
         raise DefinitionError(
             "a difference of times is divided by a duration, and then multiplied by a million",
-            "Leave out the factor: the division already gives the true ratio.",
+            "Leave out the factor: the division already gives the true ratio. For microseconds, "
+            "multiply the difference itself by 1e6.",
         )
     lengths = [term for term in (a, b) if term.kind is Kind.LENGTH]
     if len(lengths) == 1:

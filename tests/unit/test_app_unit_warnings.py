@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import tondo.features as f
-from tests.unit.test_features_durations import IDLE, WEEK_US, view
-from tondo.app.control.resources import Resource, of_definition
-from tondo.app.control.unit_warnings import corrected, unit_warnings
+from tests.unit.test_features_durations import IDLE, LATE, SOURCE, WEEK_US, view
+from tondo.app.control.plan import MEANING, plan
+from tondo.app.control.resources import Resource, Stored, of_definition
+from tondo.app.control.unit_warnings import UnitCheck
 from tondo.features.language.expressions import Lit
 
 OLD_WEEK = Lit(WEEK_US, "int")
@@ -19,6 +21,11 @@ def resources(*definitions: Any) -> list[Resource]:
     return [of_definition(each) for each in definitions]
 
 
+def unit_warnings(before: list[Resource], after: list[Resource], *hidden: str) -> list[str]:
+    """The warnings of a plan from one state to another."""
+    return list(UnitCheck(before, after).warnings(hidden))
+
+
 def test_a_stored_definition_with_the_bug_is_reported() -> None:
     """Whether or not the plan corrects it, unless it is hidden from the caller."""
     wrong, right = resources(view(x=IDLE < OLD_WEEK)), resources(view(x=f.days(7) > IDLE))
@@ -26,7 +33,7 @@ def test_a_stored_definition_with_the_bug_is_reported() -> None:
     assert "FeatureView/v: x" in kept
     assert "7d in microseconds" in kept
     assert "This change corrects it" in changed
-    assert not list(unit_warnings(wrong, wrong, {"FeatureView/v"}))
+    assert not list(unit_warnings(wrong, wrong, "FeatureView/v"))
 
 
 def test_a_request_view_is_reported_through_a_reference() -> None:
@@ -35,8 +42,8 @@ def test_a_request_view_is_reported_through_a_reference() -> None:
     (warning,) = unit_warnings(applied, applied)
     assert warning.startswith("RequestView/r: x")
     planned = resources(view(), f.RequestView("r", {}, {"x": f.ref("v:late") / f.days(7)}))
-    assert corrected(applied, planned) == {"RequestView/r"}
-    assert not corrected(planned, planned)
+    assert UnitCheck(applied, planned).corrects("RequestView/r")
+    assert not UnitCheck(planned, planned).corrects("RequestView/r")
 
 
 def test_right_definitions_are_not_reported() -> None:
@@ -55,3 +62,13 @@ def test_a_length_without_a_unit_is_reported() -> None:
     """A lag of 150 is accepted, but probably meant seconds."""
     (warning,) = unit_warnings([], resources(f.FeatureService("s", ["v:*"], lag=150)))
     assert "lag is only 150µs" in warning
+
+
+def test_a_plan_corrects_a_view_of_a_source_without_a_schema() -> None:
+    """It is a change of meaning, although the fingerprint is not known yet."""
+    source = replace(SOURCE, schema=None)
+    old, new = (view(source, x=f.count().where(week < LATE)) for week in (OLD_WEEK, f.days(7)))
+    applied = [Stored(each, 1, 1, 0, 0) for each in resources(old.entity, source, old)]
+    planned = plan(applied, resources(new))
+    assert [change.action for change in planned.changes] == [MEANING]
+    assert "This change corrects it" in planned.warnings[0]

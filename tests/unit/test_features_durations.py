@@ -60,6 +60,7 @@ def test_a_duration_works_as_an_int() -> None:
     assert np.array([week]).dtype == np.int64
     assert (week + np.arange(2)).tolist() == (np.arange(2) + week).tolist()
     assert np.datetime64(0, "us") + week == np.datetime64("1970-01-08")
+    assert timedelta(microseconds=week) == timedelta(7)
     assert {WEEK_US: 1}[week] == 1
     assert week * [] == []
     for each in (week, week / 2):
@@ -163,6 +164,8 @@ def test_generated_expressions_equal_timedelta_arithmetic() -> None:
         lambda week, second: week / 3.6e9 > IDLE / 3600,
         lambda week, second: week / 2 > IDLE * 1e6,
         lambda week, second: week / 1000 > IDLE * 1000,
+        lambda week, second: f.count().where(col("n") < week / 1000),
+        lambda week, second: f.count().where(col("n") < week // 1000),
         lambda week, second: IDLE * second / week,
         lambda week, second: IDLE / week * 1e6,
         lambda week, second: (ref("last").cast(int) + week).cast(datetime),
@@ -186,10 +189,11 @@ def test_programs_that_were_right_keep_their_fingerprints(write: Any) -> None:
         days(7) / 1000 > IDLE,
         1.5 * days(1) > IDLE,
         IDLE < WEEK_US,
+        IDLE / seconds(1) * 1e6,
         ref("last") + 7,
         ref("last") > days(7),
     ],
-    ids=range(10),
+    ids=range(11),
 )
 def test_unclear_units_are_refused(feature: Any) -> None:
     """A number of unknown unit, or a duration that has lost its type."""
