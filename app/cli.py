@@ -14,7 +14,7 @@ from typing import Annotated, Any
 import typer
 
 from tondo import __version__
-from tondo.app.errors import SettingsError, TondoError, Usage
+from tondo.app.errors import SettingsError, Usage
 from tondo.app.platform import entry_point
 from tondo.app.surface import (
     agents,
@@ -52,8 +52,8 @@ from tondo.app.surface import (
 )
 from tondo.app.surface.output import note
 from tondo.app.surface.session import new_session
+from tondo.features.boundary import Unexpected, is_from_user_code, summary_of, wrapped
 from tondo.features.errors import is_transient
-from tondo.features.extras import install_hint
 
 DONE, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
 
@@ -191,10 +191,20 @@ def _report(error: Exception) -> int:
     """Prints the error and its hint; returns the exit code."""
     if isinstance(error, typer.TyperException):
         return _report_misuse(error)
-    if isinstance(error, TondoError):
-        _print_error(error.what, error.hint)
-        return WRONG_USAGE if isinstance(error, Usage | SettingsError) else FAILED
-    return _report_unexpected(error)
+    if isinstance(error, BrokenPipeError):
+        # The reader closed the pipe, as `head` does; that is no failure.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return DONE
+    if isinstance(error, typer.Abort):
+        _print_error("aborted: nothing was changed", "Answer y, or pass --yes.")
+    elif not isinstance(known := wrapped(error), Unexpected):
+        _print_error(known.what, known.hint)
+    elif known is not error and is_from_user_code(error):
+        traceback.print_exception(error)
+        _print_error(summary_of(error), "Fix the error in your code: see the traceback above.")
+    else:
+        _print_error(known.what, "Run the command again with --debug to see the traceback.")
+    return WRONG_USAGE if isinstance(error, Usage | SettingsError) else FAILED
 
 
 def _report_misuse(error: typer.TyperException) -> int:
@@ -209,29 +219,6 @@ def _report_misuse(error: typer.TyperException) -> int:
         context = getattr(error, "ctx", None)
         _print_error(what, f"See {context.command_path if context else 'tondo'} --help.")
     return WRONG_USAGE
-
-
-def _report_unexpected(error: Exception) -> int:
-    if isinstance(error, BrokenPipeError):
-        # The reader closed the pipe, as `head` does; that is no failure.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return DONE
-    if isinstance(error, OSError):
-        place = f"{error.filename}: " if error.filename else ""
-        _print_error(
-            f"{place}{error.strerror or error}",
-            "Check the path, its permissions and the free disk space.",
-        )
-    elif hint := install_hint(error):
-        _print_error(str(error).strip().splitlines()[-1], hint)
-    elif isinstance(error, typer.Abort):
-        _print_error("aborted: nothing was changed", "Answer y, or pass --yes.")
-    else:
-        _print_error(
-            f"{type(error).__name__}: {error}",
-            "Run the command again with --debug to see the traceback.",
-        )
-    return FAILED
 
 
 def _print_error(what: str, hint: str) -> None:

@@ -9,6 +9,7 @@ from typing import Any
 import orjson
 
 from tondo.app.errors import AppError, TondoError
+from tondo.features.boundary import summary_of, wrapped
 
 _RESULT, _PROGRESS, _ERROR = "result.json", "progress.json", "error.json"
 
@@ -40,9 +41,11 @@ def read_result(folder: Path) -> dict[str, Any]:
 
 def write_error(folder: Path, error: BaseException) -> TondoError:
     """Writes why the work has failed. Returns it in our words."""
-    told = error if isinstance(error, TondoError) else AppError(f"{type(error).__name__}: {error}")
+    told = wrapped(error) if isinstance(error, Exception) else AppError(summary_of(error))
+    # A wrapped error has a class that only this process knows.
+    kind = type(told) if told is error else AppError
     folder.mkdir(parents=True, exist_ok=True)
-    write_whole(folder / _ERROR, [type(told).__name__, told.what, told.hint])
+    write_whole(folder / _ERROR, [kind.__name__, told.what, told.hint])
     return told
 
 

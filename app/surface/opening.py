@@ -12,6 +12,7 @@ from tondo.app.platform.compose import open_platform
 from tondo.app.platform.submitters import current_submitter
 from tondo.app.projects.here import project_here
 from tondo.app.surface.python_api import Store
+from tondo.features.boundary import boundary
 
 if TYPE_CHECKING:
     from tondo.app.surface.remote import Remote
@@ -19,12 +20,14 @@ if TYPE_CHECKING:
 __all__ = ["Store", "connect", "open"]
 
 
+@boundary
 def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = None) -> Store:
     """Opens the installation at ``home``, else at ``TONDO_HOME`` (default: ``.tondo``).
 
     ``config`` is a settings file that overrides the defaults. While the platform is up, the
     settings that it was started with apply. In a job, the result acts as whoever submitted it.
     """
+    config = None if config is None else Path(config)
     if (submitter := current_submitter()) is not None:
         from tondo.app.surface.in_job import open_in_job
 
@@ -33,6 +36,7 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
     return Store(replace(installation, project=project_here()))
 
 
+@boundary
 def connect(url: str, key: str = "") -> Remote:
     """Opens the installation at an address such as ``https://tondo.example.com``.
 

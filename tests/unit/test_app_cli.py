@@ -8,6 +8,7 @@ import subprocess
 import sys
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import yaml
@@ -130,13 +131,14 @@ def test_an_unforeseen_error_is_told_without_a_trace(
     tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A mistake of ours is one line and a way to see more."""
-    monkeypatch.setattr("tondo.app.models.gallery.rows", lambda *_: 1 / 0)
+    # Not a function of this file, which would count as the user's own code.
+    monkeypatch.setattr("tondo.app.models.gallery.rows", Mock(side_effect=KeyError("x")))
     with open_platform().gallery_writer("a test") as gallery:
         gallery.create(_draft())
     ran = tondo("models", "list")
     assert ran.code == 1
     assert ran.err == (
-        "Error: ZeroDivisionError: division by zero\n"
+        "Error: unexpected error: KeyError: 'x'\n"
         "Hint: Run the command again with --debug to see the traceback.\n"
     )
 

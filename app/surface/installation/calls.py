@@ -7,10 +7,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.surface.progress import Advance, no_progress
 from tondo.app.surface.results import Result
+from tondo.features.boundary import boundary
 
 if TYPE_CHECKING:
     from tondo.app.operations.declaring import Operation
@@ -18,7 +20,13 @@ if TYPE_CHECKING:
 
 
 class Calls(ABC):
-    """Runs operations, here or elsewhere."""
+    """Runs operations, here or elsewhere. The public methods of subclasses raise TondoErrors."""
+
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        for name, method in list(vars(cls).items()):
+            if isinstance(method, FunctionType) and not name.startswith("_"):
+                setattr(cls, name, boundary(method))
 
     @abstractmethod
     def _do(self, operation: Operation, **arguments: Any) -> Any:

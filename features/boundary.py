@@ -1,0 +1,155 @@
+"""The last line of defense: turns the exceptions of libraries into errors of the platform.
+
+Code that knows what went wrong raises a specific error itself. What arrives here is either a
+failure of the operating system, a missing package, or a bug.
+"""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import cache, wraps
+from pathlib import PurePath
+from types import FrameType
+from typing import Any, ParamSpec, TypeVar, cast
+
+from tondo.features.errors import TondoError
+from tondo.features.extras import install_hint
+
+Arguments = ParamSpec("Arguments")
+Value = TypeVar("Value")
+_LIBRARY_FOLDERS = frozenset({"site-packages", "dist-packages"})
+_OS_HINTS: tuple[tuple[Any, str], ...] = (
+    (FileNotFoundError, "Check the path. If a folder is missing, create it first."),
+    (IsADirectoryError, "Name a file, not a folder."),
+    (NotADirectoryError, "Check the path: a part of it is a file, not a folder."),
+    (PermissionError, "Choose another path, or change its permissions."),
+    (ConnectionError | TimeoutError, "Check that the server is running, and try again."),
+    (OSError, "Check the path, its permissions and the free disk space."),
+)
+_FIELDS: dict[type[Exception], tuple[str, ...]] = {
+    OSError: ("errno", "strerror", "filename", "filename2"),
+    ImportError: ("msg", "name", "path"),
+    UnicodeError: ("encoding", "object", "start", "end", "reason"),
+}
+"""The attributes of built-in exceptions that are not in their ``__dict__``."""
+
+
+class WrappedError(TondoError):
+    """Stands for an exception of a library or the operating system, which is its ``__cause__``.
+
+    It is also an instance of that exception's class, so ``except ValueError`` and ``except
+    FileNotFoundError`` still catch it.
+    """
+
+    def __init__(self, what: str, hint: str = "") -> None:
+        # The other base class may need different arguments, so its constructor is not called.
+        self.what, self.hint, self.args = what, hint, (what, hint)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        own, *others = type(self).__bases__
+        if not others:
+            return type(self), (self.what, self.hint)
+        return _create, (own, others[0], self.what, self.hint)
+
+
+class Unexpected(WrappedError):
+    """An exception that no part of the platform expected, which is probably a bug."""
+
+
+def wrapped(error: Exception) -> TondoError:
+    """The exception as a TondoError that keeps its class, its attributes and its traceback."""
+    if isinstance(error, TondoError):
+        return error
+    kind: type[WrappedError] = WrappedError
+    if isinstance(error, OSError):
+        place = f"{error.filename}: " if error.filename else ""
+        what = f"{place}{error.strerror or error}"
+        what = what or summary_of(error)
+        hint = next(hint for base, hint in _OS_HINTS if isinstance(error, base))
+    elif isinstance(error, MemoryError):
+        what = f"not enough memory: {error}".removesuffix(": ")
+        hint = "Work on fewer rows at a time, or use a machine with more memory."
+    elif hint := install_hint(error):
+        what = str(error).strip().splitlines()[-1]
+    else:
+        kind, what = Unexpected, f"unexpected error: {summary_of(error)}"
+        hint = "This is probably a bug in Tondo. Please report it with the traceback."
+    result = _create(kind, type(error), what, hint)
+    result.__dict__.update({**error.__dict__, "what": what, "hint": hint})
+    for name in (n for base, names in _FIELDS.items() if isinstance(error, base) for n in names):
+        if (value := getattr(error, name, None)) is not None:
+            setattr(result, name, value)
+    result.args, result.__cause__ = error.args, error
+    return result
+
+
+def _create(kind: type[WrappedError], original: type, what: str, hint: str) -> WrappedError:
+    for base in original.__mro__:
+        # Some classes that are written in C or Rust allow no subclasses: take the nearest base.
+        with suppress(Exception):
+            if issubclass(base, Exception) and not issubclass(kind, base):
+                return _combined(kind, base)(what, hint)
+    return kind(what, hint)
+
+
+@cache
+def _combined(kind: type[WrappedError], original: type[Exception]) -> type[WrappedError]:
+    name = f"{kind.__name__.removesuffix('Error')}{original.__name__}"
+    return type(name, (kind, original), {"__module__": __name__})
+
+
+def summary_of(error: BaseException) -> str:
+    """The class of an exception and its message, without a library's own stack trace."""
+    message = str(error).strip().partition("\nStack trace:")[0].strip()
+    return f"{type(error).__name__}: {message}" if message else type(error).__name__
+
+
+def is_from_user_code(error: BaseException) -> bool:
+    """Whether a caught exception came through the user's code, such as a generator of rows."""
+    frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+    return any(map(_is_user_code, frames[1:]))  # the first one has caught it
+
+
+def _is_user_code(frame: FrameType) -> bool:
+    package = str(frame.f_globals.get("__name__", "")).partition(".")[0]
+    file = frame.f_globals.get("__file__")
+    if file is None:
+        return package == "__main__"  # a notebook; otherwise generated code
+    is_installed = not _LIBRARY_FOLDERS.isdisjoint(PurePath(file).parts)
+    return not (is_installed or package == "tondo" or package in sys.stdlib_module_names)
+
+
+def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]:
+    """Makes a public function raise only TondoErrors, also from an iterator that it returns.
+
+    Errors in the user's own code pass unchanged, and so does a call with the wrong arguments.
+    """
+
+    @wraps(function)
+    def guarded(*arguments: Arguments.args, **named: Arguments.kwargs) -> Value:
+        try:
+            result = function(*arguments, **named)
+        except Exception as error:
+            if _passes(error):
+                raise
+            raise wrapped(error) from error
+        return cast(Value, _guarded_items(result)) if isinstance(result, Iterator) else result
+
+    return guarded
+
+
+def _guarded_items(items: Iterator[Value]) -> Iterator[Value]:
+    try:
+        yield from items
+    except Exception as error:
+        if _passes(error):
+            raise
+        raise wrapped(error) from error
+
+
+def _passes(error: Exception) -> bool:
+    is_wrong_call = error.__traceback__ is not None and error.__traceback__.tb_next is None
+    return isinstance(error, TondoError | Warning) or is_wrong_call or is_from_user_code(error)

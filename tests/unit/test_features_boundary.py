@@ -1,0 +1,99 @@
+"""Exceptions of libraries become TondoErrors that programs can still catch by their old class."""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+from collections.abc import Callable, Iterator
+from importlib import import_module
+from operator import getitem
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pydantic
+import pytest
+
+import tondo
+from tondo.app.surface.in_job import JobStore
+from tondo.features import TondoError
+from tondo.features.boundary import Unexpected, boundary, wrapped
+from tondo.features.errors import is_transient
+
+
+def _raised(function: Callable[..., Any], *arguments: Any) -> Exception:
+    try:
+        function(*arguments)
+    except Exception as error:
+        return error
+    raise AssertionError("nothing was raised")
+
+
+@pytest.mark.parametrize(
+    ("call", "kind"),
+    [
+        ((int, "x"), ValueError),
+        ((getitem, {}, "x"), KeyError),
+        ((bytes.decode, b"\xff"), UnicodeDecodeError),
+        ((json.loads, "{"), json.JSONDecodeError),
+        ((pa.concat_tables, []), pa.ArrowInvalid),
+        ((import_module, "no_such_module"), ModuleNotFoundError),
+        ((pydantic.TypeAdapter(int).validate_python, "x"), ValueError),
+    ],
+)
+def test_a_wrapped_error_keeps_its_class_and_cause(call: Any, kind: type[Exception]) -> None:
+    """It also survives the trip to another process."""
+    original = _raised(*call)
+    error = wrapped(original)
+    assert (error.__cause__, error.args) == (original, original.args)
+    for copy in (error, pickle.loads(pickle.dumps(error))):
+        assert isinstance(copy, Unexpected)
+        assert isinstance(copy, kind)
+        assert str(copy).startswith(f"unexpected error: {type(original).__name__}: ")
+
+
+def test_errors_of_the_operating_system_keep_their_fields(tmp_path: Path) -> None:
+    """They are no bugs, so they are not called unexpected."""
+    error = wrapped(_raised(os.listdir, str(tmp_path / "none")))
+    assert isinstance(error, FileNotFoundError)
+    assert not isinstance(error, Unexpected)
+    assert (error.errno, error.filename) == (2, str(tmp_path / "none"))
+    assert str(error).startswith(f"{tmp_path / 'none'}: No such file or directory\nHint: ")
+    assert is_transient(wrapped(TimeoutError()))
+
+
+def test_an_iterator_is_guarded_too() -> None:
+    """The error comes after the function has returned."""
+    with pytest.raises(Unexpected, match="JSONDecodeError"):
+        list(boundary(map)(json.loads, ["1", "{"]))
+
+
+def test_errors_in_the_callers_code_pass_unchanged(tmp_path: Path) -> None:
+    """That includes a library's error in a generator of rows, and a missing argument."""
+
+    def rows() -> Iterator[Any]:
+        yield json.loads("{")
+
+    store = tondo.open(tmp_path)
+    assert type(_raised(store.ingest, "orders", rows())) is json.JSONDecodeError
+    assert type(_raised(store.ingest)) is TypeError
+
+
+def test_a_store_raises_errors_of_both_classes(tmp_path: Path) -> None:
+    """Programs that catch the built-in class keep working."""
+    store = tondo.open(tmp_path / "home")
+    missing = _raised(store.export_model, "a.b:1", tmp_path / "none" / "model.zip")
+    assert isinstance(missing, FileNotFoundError)
+    assert isinstance(missing, TondoError)
+    assert missing.filename == str(tmp_path / "none")
+    unexpected = _raised(store.plan, 5)
+    assert isinstance(unexpected, TypeError)
+    assert isinstance(unexpected, Unexpected)
+
+
+@pytest.mark.parametrize("kind", [tondo.Store, JobStore])
+def test_every_public_method_is_guarded(kind: type) -> None:
+    """A new method needs no decorator of its own."""
+    methods = [getattr(kind, name) for name in dir(kind) if not name.startswith("_")]
+    assert {method.__code__.co_name for method in methods} == {"guarded"}
