@@ -157,6 +157,11 @@ def split_rows(model: CanvasModel, rows: pa.Table) -> dict[str, pa.Table]:
     for name, part in parts.items():
         if part.num_rows:
             continue
+        if split.columns and not rows.num_rows:
+            raise BadInput(
+                f"{model.family}: {model.spine.place} has no labelled rows",
+                "Check that the table has rows, that the label has values, and the spine's where=.",
+            )
         if split.columns:
             raise BadInput(
                 f"{model.family}: the random part for {name} has no rows",

@@ -43,7 +43,7 @@ def preview(
         show_one(data, output, str)
         return
     say(f"{data['file']}: {data['form']}\n")
-    shown = min(rows, max(len(column["values"]) for column in data["columns"]))
+    shown = min(rows, max((len(column["values"]) for column in data["columns"]), default=0))
     columns: dict[str, Any] = {
         "COLUMN": itemgetter("name"),
         "TYPE": lambda column: column["type"] or "?",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import itertools
 import os
 import uuid
@@ -41,6 +42,20 @@ def check_output(path: Path, schema: pa.Schema | None = None) -> None:
                 raise BadInput(what, "Use .parquet.")
 
 
+def check_writable(path: Path) -> None:
+    """Raises the OSError that writing the file would, with its path instead of a temporary one."""
+    folder = path.absolute().parent
+    if path.is_dir():
+        code, place = errno.EISDIR, path
+    elif not folder.is_dir():
+        code, place = errno.ENOTDIR if folder.exists() else errno.ENOENT, folder
+    elif not os.access(folder, os.W_OK):
+        code, place = errno.EACCES, folder
+    else:
+        return
+    raise OSError(code, os.strerror(code), str(place))
+
+
 def write_tables(path: Path, tables: Iterable[pa.Table]) -> int:
     """Writes tables to one file, which appears when it is complete; returns the number of rows.
 
@@ -48,19 +63,58 @@ def write_tables(path: Path, tables: Iterable[pa.Table]) -> int:
     if there are no columns or CSV cannot hold them, Unavailable if the disk fails.
     """
     check_output(path)
-    rest = iter(tables)
+    rest = map(_for_csv, tables) if path.suffix.lower() == ".csv" else iter(tables)
     first = next(rest, None)
     if first is None or not first.num_columns:
         raise BadInput(
             f"there are no columns to write to {path.name}", "Check that the input is not empty."
         )
     check_output(path, first.schema)
+    if path.suffix.lower() == ".parquet":
+        _check_parquet(first.schema)
     open_writer, rows = _WRITERS[path.suffix.lower()], 0
     with replacing(path) as temporary, open_writer(temporary, first.schema) as writer:
         for table in itertools.chain([first], rest):
             writer.write_table(table.cast(first.schema))
             rows += table.num_rows
     return rows
+
+
+def _check_parquet(schema: pa.Schema) -> None:
+    """Raises BadInput for a column that Parquet has no type for, such as empty JSON objects."""
+    for field in schema:
+        if pa.types.is_nested(field.type) or pa.types.is_interval(field.type):
+            try:
+                pq.ParquetWriter(pa.BufferOutputStream(), pa.schema([field])).close()
+            except pa.ArrowNotImplementedError:
+                what = (
+                    f"Parquet cannot hold the values of {field.name!r}, whose type is {field.type}"
+                )
+                raise BadInput(what, "Remove that column from the rows.") from None
+
+
+def _for_csv(table: pa.Table) -> pa.Table:
+    """The table with UUIDs as text. Raises BadInput for a column that CSV cannot hold."""
+    for place, field in enumerate(table.schema):
+        if pa.types.is_primitive(field.type) and not pa.types.is_interval(field.type):
+            continue
+        if pa.types.is_nested(field.type) or field.type == pa.string():
+            continue  # check_output refuses what is nested
+        try:
+            table = table.set_column(place, field.name, _as_csv(table.column(place)))
+        except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+            what = f"CSV cannot hold the values of {field.name!r}, whose type is {field.type}"
+            raise BadInput(what, "Use .parquet.") from None
+    return table
+
+
+def _as_csv(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
+    if values.type == pa.uuid():
+        return pa.array([id and str(id) for id in values.to_pylist()], pa.string())
+    if isinstance(values.type, pa.BaseExtensionType):
+        raise pa.ArrowNotImplementedError  # the numbers that it stores would mislead
+    texts = values.cast(pa.string())  # which fails where the writer would
+    return texts if pa.types.is_string_view(values.type) else values
 
 
 @contextmanager
@@ -83,7 +137,11 @@ def replacing(path: Path) -> Iterator[Path]:
 def scratch_beside(out: Path) -> Iterator[Path]:
     """A temporary folder beside ``out``. Raises Unavailable if the disk fails."""
     parent, prefix = out.absolute().parent, f".{out.name}."
-    with TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True) as folder:
+    try:
+        scratch = TemporaryDirectory(prefix=prefix, dir=parent, ignore_cleanup_errors=True)
+    except OSError as error:  # name the folder that the user chose, not the temporary one
+        raise OSError(error.errno, error.strerror, str(parent)) from None
+    with scratch as folder:
         try:
             yield Path(folder)
         except OSError as error:

@@ -8,6 +8,7 @@ _NOISE = re.compile(
     r"\[\d\d:\d\d:\d\d\] \S+:\d+: "  # XGBoost: time and source line
     r"|\[ONNXRuntimeError\] : \d+ : \w+ : "
     r"|/\S+:\d+ .*?\) (?=[A-Z])"  # ONNX Runtime: source line and function
+    r"| at /\S+\.(?:cpp|hpp|h), line \d+ ?\.?"  # LightGBM: source line
 )
 _REPLACEMENTS = {"map::at": "a part of it is missing"}
 

@@ -165,12 +165,21 @@ def outputs_of(answer: Answer) -> dict[str, Any]:
 
 @contextmanager
 def _threads_and_seed(job: TrainingJob) -> Iterator[None]:
-    """Sets the job's threads and random seed, and restores those of the process afterwards."""
+    """Sets the job's threads and random seed, and restores those of the process afterwards.
+
+    Raises TrainingError if the block runs out of memory.
+    """
     threads = torch.get_num_threads()
     torch.set_num_threads(job.threads)
     try:
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(job.seed)
             yield
+    except RuntimeError as error:
+        # On a CPU, PyTorch has no class for this error.
+        if not isinstance(error, torch.OutOfMemoryError) and "allocate memory" not in str(error):
+            raise
+        what = f"{job.name}: there is not enough memory for the network"
+        raise TrainingError(what, "Lower batch_size, or choose a smaller network.") from error
     finally:
         torch.set_num_threads(threads)
