@@ -3,54 +3,65 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import date, datetime
+from decimal import Decimal
 from typing import TYPE_CHECKING, Any
+from uuid import UUID
 
 import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.dtypes import DType, dtype_of, to_arrow
+from tondo.features.boundary import boundary
+from tondo.features.dtypes import DType, dtype_of, element_of, to_arrow
 from tondo.features.errors import BadInput, ValueStateError
 from tondo.features.facts import ALWAYS, ARRIVED, HELD_SINCE
+from tondo.features.frames.frame import is_table, read_row, read_rows
+from tondo.features.frames.values import is_nan, python_value
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import read_features
 from tondo.features.language.types import NULL, infer
 from tondo.features.language.values import checked_value
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ViewPlan
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.column import BadColumn, Column
+from tondo.features.reading.format import Format
 from tondo.features.sources import APPENDED, Source
 
 if TYPE_CHECKING:
     from tondo.features.definitions import FeatureView, RequestView
 
 
-def test_view(
-    view: FeatureView, rows: Sequence[Mapping[str, Any]], at: Any, key: Any
-) -> dict[str, Any]:
+@boundary
+def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]:
     """The features of one entity at a time; see ``FeatureView.test``.
 
     Raises BadInput for rows that do not fit the source, or a missing key.
     """
+    rows = _source_rows(view, rows)
     events = events_table(view.source, rows, view.source.view_columns)
     columns = dict(zip(view.entity.keys, _key(view, rows, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}
-    spine[AS_OF] = pa.array([checked_value("at", at, "time")], to_arrow("time"))
+    spine[AS_OF] = pa.array([_moment(at)], to_arrow("time"))
     plan = ViewPlan.of(view.name, view, view.entity.keys, tuple(view.features))
     result = features_as_of(plan, events, pa.table(spine))
     return {name: _plain(column) for name, column in result.columns.items()}
 
 
-def test_request(view: RequestView, row: Mapping[str, Any], at: Any) -> dict[str, Any]:
+@boundary
+def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     """The features of one request; see ``RequestView.test``. Raises BadInput for invalid rows."""
     reads = {name for f in view.features.values() for name in read_features(f) if ":" in name}
+    row = read_row("row", row, {*view.request, *reads})
     for name in (*view.request, *sorted(reads)):
         if name not in row:
             raise BadInput(f"{view.name} reads {name!r}, which the row lacks", "Use None for null.")
     schema = dict(view.request)
     schema |= {f"@{name}": _dtype_of_value(row[name]) for name in reads}
-    values = {n: checked_value(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
-    q = checked_value("at", at, "time")
+    values = {n: _checked(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
+    q = _moment(at)
     wrong: set[str] = set()
     for name in view.evaluation_order():
         expr, column = view.features[name], f"@{name}"
@@ -66,6 +77,61 @@ def test_request(view: RequestView, row: Mapping[str, Any], at: Any) -> dict[str
     return {name: _plain(column) for name, column in columns.items()}
 
 
+def _source_rows(view: FeatureView, rows: Any) -> list[dict[str, Any]]:
+    """The rows as dictionaries. A table that has all that the view reads may have other columns."""
+    types = view.source.view_columns
+    records = read_rows(rows, types)
+    needed = {*view.columns_read(), *view.entity.keys, view.source.event_time}
+    needed = {name for name in needed if not name.startswith("__")}  # others are the platform's
+    if not (is_table(rows) and records):
+        return records
+    for name in sorted(needed - records[0].keys()):
+        hint = did_you_mean(name, records[0], "columns of the rows")
+        raise BadInput(f"the rows have no column {name!r}", hint)
+    return [{name: value for name, value in row.items() if name in types} for row in records]
+
+
+def _moment(at: Any) -> int:
+    moment: int | None = _checked("at", python_value(at), "time")
+    if moment is None:
+        raise BadInput(f"at: {at!r} is not a time", "Use a datetime with its time zone.")
+    return moment
+
+
+def _checked(place: str, value: Any, dtype: DType, format: Format | None = None) -> Any:
+    """The value as ``checked_value`` returns it, from the forms that ingestion accepts as well."""
+    if dtype.startswith("list<") and isinstance(value, list):
+        return [_checked(place, item, element_of(dtype), format) for item in value]
+    if dtype != "float" and is_nan(value):
+        return None
+    is_zoned = isinstance(value, datetime) and value.utcoffset() is not None
+    if dtype == "time" and isinstance(value, str | date) and not is_zoned:
+        return _parsed_time(place, value, format or Format())
+    if dtype == "str" and isinstance(value, UUID):
+        return str(value)
+    if dtype == "float" and isinstance(value, Decimal):
+        return float(value)
+    if dtype == "int" and isinstance(value, float | Decimal) and _is_whole(value):
+        return int(value)
+    return checked_value(place, value, dtype)
+
+
+def _is_whole(number: float | Decimal) -> bool:
+    limit = 2**53 if isinstance(number, float) else 2**63  # larger floats may have been rounded
+    return -limit <= number < limit and number == int(number)
+
+
+def _parsed_time(place: str, value: str | date, format: Format) -> int | None:
+    try:
+        times = cast_column(Column("rows", place, format=format), pa.array([value]), "time")
+    except BadColumn:
+        why = "is not time" if isinstance(value, str) else "is naive: it has no time zone"
+        hint = "Use a datetime with its time zone, as in tzinfo=UTC, or set times= in the source."
+        raise BadInput(f"{place}: {value!r} {why}", hint) from None
+    micros: int | None = times[0].value
+    return micros
+
+
 def _dtype_of_value(value: Any) -> DType:
     """Infers the type of another view's feature from its value."""
     if isinstance(value, np.ndarray):
@@ -75,6 +141,8 @@ def _dtype_of_value(value: Any) -> DType:
     if isinstance(value, list):
         items = {_dtype_of_value(item) for item in value} - {NULL}
         return f"list<{items.pop() if len(items) == 1 else 'float'}>"
+    if isinstance(value, datetime | Decimal):  # pandas has a subclass of datetime
+        return "time" if isinstance(value, datetime) else "float"
     return dtype_of(type(value))
 
 
@@ -101,13 +169,14 @@ def events_table(
             arrays[name] = pa.array(range(ALWAYS, ALWAYS + len(rows)), to_arrow(dtype))
             continue
         field = happened if name == APPENDED else name
-        values = [checked_value(field, row.get(field), dtype) for row in rows]
+        values = [_checked(field, row.get(field), dtype, source.format) for row in rows]
         arrays[name] = pa.array(values, to_arrow(dtype))
     return pa.table(arrays)
 
 
 def _key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tuple[Any, ...]:
     if key is not None:
+        key = python_value(key)
         parts = key if isinstance(key, (tuple, list)) else (key,)
         if len(parts) != len(view.entity.keys):
             raise BadInput(
@@ -115,8 +184,9 @@ def _key(view: FeatureView, rows: Sequence[Mapping[str, Any]], key: Any) -> tupl
                 f"Give a value for each of {', '.join(view.entity.keys)}.",
             )
         pairs = zip(view.entity.keys, parts, view.entity.types, strict=True)
-        return tuple(checked_value(name, part, dtype) for name, part, dtype in pairs)
-    keys = {tuple(row.get(name) for name in view.entity.keys) for row in rows}
+        return tuple(_checked(name, part, dtype) for name, part, dtype in pairs)
+    types = dict(zip(view.entity.keys, view.entity.types, strict=True))
+    keys = {tuple(_checked(n, row.get(n), dtype) for n, dtype in types.items()) for row in rows}
     if len(keys) != 1:
         raise BadInput(f"the rows belong to {len(keys)} entities", "Choose one with key='…'.")
     return keys.pop()

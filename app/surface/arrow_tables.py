@@ -2,88 +2,54 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+import os
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
-import pyarrow.parquet as pq
 
-from tondo.app.errors import BadInput
-from tondo.features.reading.names import doubled, is_index
+from tondo.app.errors import BadInput, TondoError
+from tondo.app.surface.python_wording import in_python_terms
+from tondo.features.frames.files import restored, stored_table, with_row_numbers, write_frame
+from tondo.features.frames.frame import read_frame
+from tondo.features.reading.names import plain
 
 if TYPE_CHECKING:
     from tondo.app.operations.declaring import Operation
 
-_UNFIT = (TypeError, ValueError, OverflowError, pa.ArrowException)
-"""What Arrow raises for values that it cannot convert."""
-
 
 def arrow_table(rows: Any) -> pa.Table:
-    """The rows as an Arrow table.
+    """The rows as an Arrow table; see ``read_frame``. An unnamed pandas index is dropped.
 
-    Takes an Arrow table or reader, a pandas or Polars frame, a DuckDB relation (anything that
-    supports the Arrow PyCapsule protocol), a mapping of columns, or a sequence of mappings. An
-    unnamed pandas index is dropped. Raises BadInput for anything else.
+    Raises BadInput if they are not a table, or if a column has values of no one type.
     """
-    try:
-        table = _table(rows)
-    except _UNFIT as error:
-        raise BadInput(
-            f"cannot read rows of type {type(rows).__name__} as a table: {error}",
-            "Pass an Arrow table, a pandas or Polars frame, a list of rows, or a path.",
-        ) from None
-    unnamed = [name for name in table.column_names if is_index(name)]
-    return table.drop_columns(unnamed).replace_schema_metadata(None)
+    frame = read_frame(rows)
+    for column in frame.columns:
+        if column.problem is not None:
+            raise column.problem
+    return stored_table(frame)
 
 
-def _table(rows: Any) -> pa.Table:
-    if isinstance(rows, Sequence) and not isinstance(rows, str | bytes):
-        names = dict.fromkeys(name for row in rows for name in dict(row))
-        rows = {name: [row.get(name) for row in rows] for name in names}
-    try:
-        return pa.table(dict(rows) if isinstance(rows, Mapping) else rows)
-    except _UNFIT:
-        if not isinstance(rows, Mapping) and not hasattr(rows, "columns"):
-            raise
-    for twice in doubled(list(rows)):
-        raise BadInput(f"there are two columns {twice!r}", "Rename one of them.")
-    return pa.table({name: _column(name, rows[name]) for name in rows})
-
-
-def _column(name: str, values: Any) -> pa.Array:
-    """The values, where NaN may stand for a missing text. Raises BadInput for the first unfit."""
-    for is_nan_null in (False, True):
-        with suppress(*_UNFIT):
-            return pa.array(values, from_pandas=is_nan_null)
-    values, good, bad = list(values), 0, len(values)
-    while bad - good > 1:
-        middle = (good + bad) // 2
-        try:
-            pa.array(values[:middle], from_pandas=True)
-            good = middle
-        except _UNFIT:
-            bad = middle
-    raise BadInput(
-        f"column {name!r}, row {bad}: {values[bad - 1]!r} does not have the type of the column",
-        "Use one type: for text, convert each value with str().",
-    )
+def paths_of(rows: Any) -> list[Path]:
+    """The paths, if the rows are given as files or folders; empty for rows in memory."""
+    paths = rows if isinstance(rows, Sequence) and not isinstance(rows, str) else [rows]
+    if not all(isinstance(path, str | os.PathLike) for path in paths):
+        return []
+    return [Path(path) for path in paths]
 
 
 @contextmanager
 def files_of(rows: Any, home: Path) -> Iterator[list[Path]]:
-    """Yields the files that hold the rows: the given paths, or a temporary Parquet file."""
-    if isinstance(rows, str | Path):
-        yield [Path(rows)]
-    elif isinstance(rows, Sequence) and rows and all(isinstance(r, str | Path) for r in rows):
-        yield [Path(each) for each in rows]
-    else:
-        table = arrow_table(rows)
-        with scratch(home) as folder:
-            pq.write_table(table, folder / "rows.parquet")
-            yield [folder / "rows.parquet"]
+    """Yields the files that hold the rows: the given paths, or a temporary one."""
+    with ExitStack() as stack:
+        paths = paths_of(rows)
+        stack.enter_context(in_python_terms(is_in_memory=not paths))
+        yield paths or [write_frame(read_frame(rows), stack.enter_context(scratch(home)))]
 
 
 @contextmanager
@@ -105,8 +71,50 @@ def files_in(
             elif len(paths) == 1:
                 places[name] = paths[0]
             else:
-                raise BadInput(f"expected one file of rows, not {len(paths)}")
+                hint = "Pass the folder that has the files."
+                raise BadInput(f"expected one file of rows, not {len(paths)}", hint)
         yield places
+
+
+def with_added_columns(
+    rows: Any, out: Path, write: Callable[[Any, Path], object], *, may_drop_rows: bool = False
+) -> pa.Table:
+    """Has ``write`` add columns to the rows in the Arrow file ``out``, and returns the result.
+
+    Rows in memory keep the types of their own columns, and their pandas index.
+    """
+    if rows is None or paths_of(rows):
+        write(rows, out)
+        return read_arrow(out)
+    frame = with_row_numbers(read_frame(rows)) if may_drop_rows else read_frame(rows)
+    write(frame, out)
+    return restored(frame, read_arrow(out))
+
+
+def load_readable(rows: Any, load: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
+    """Has ``load`` ingest the rows, without columns in memory whose values have no one type.
+
+    The report lists these as left out. Raises BadInput with the value if the source needs one.
+    """
+    if rows is None or paths_of(rows):
+        return load(rows)
+    frame = read_frame(rows)
+    problems = {column.name: column.problem for column in frame.columns if column.problem}
+    readable = [column for column in frame.columns if column.name not in problems]
+    if problems and not readable:
+        raise next(iter(problems.values()))
+    try:
+        report = load(replace(frame, columns=readable))
+    except TondoError as error:
+        named = {plain(name) for name in re.findall(r"'([^']+)'", error.what)}
+        for name, problem in problems.items():
+            if plain(name) in named:
+                raise problem from None
+        raise
+    if not problems:
+        return report
+    left_out = {**report["leftOut"], **{name: problem.what for name, problem in problems.items()}}
+    return {**report, "ignored": list(left_out), "leftOut": left_out}
 
 
 @contextmanager

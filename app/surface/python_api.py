@@ -30,8 +30,8 @@ class Store(Installation):
     """An installation: its features, models and resources.
 
     Rows may be an Arrow table, a pandas or Polars frame, a DuckDB relation, a list of dictionaries
-    or the path of a file; tables come back as Arrow tables. Methods raise ``tondo.features``'
-    errors, which say what is wrong and what to do.
+    or the path of a file; tables come back as Arrow tables. Methods raise a ``TondoError``, which
+    says what is wrong and what to do.
     """
 
     def __init__(self, platform: Platform) -> None:

@@ -3,24 +3,32 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 import pyarrow as pa
 
-from tondo.features.dtypes import DType
+from tondo.features.dtypes import DType, to_arrow
 from tondo.features.errors import BadInput
+from tondo.features.frames.files import check_readable
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ServicePlan
-from tondo.features.reading.column import Remarks
+from tondo.features.reading.casts import cast_column, kind_of
+from tondo.features.reading.column import Column, Remarks
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
-from tondo.features.reading.table import WholeFiles
+from tondo.features.reading.table import WholeFiles, pieces_of
 
 PART_ROWS = 262_144
 """The rows of a part, which one task finishes and which is one row group in Parquet output."""
 EVENT_TIME = "event_time"
 """The default time column of a spine."""
+_CONVERTED = frozenset({("int", "float"), ("float", "int"), ("int", "bool"), ("float", "bool")})
+"""Kinds of numbers and the types that they are converted to, if that changes no value.
+
+pandas stores integers as floats when one is missing, and people write 40 for 40.0. Text and numbers
+are never converted to each other: a key such as 007 would silently match nothing.
+"""
 
 
 def spine_parts(
@@ -42,9 +50,48 @@ def spine_parts(
         yield from _repartitioned([spine])
         return
     rows = WholeFiles.of(data_files([spine]), types, format or Format(), remarks)
-    if rows.schema.names:
-        _check_columns(rows.schema.names, types, time_column)
-        yield from _repartitioned(itertools.chain(rows.tables(), [rows.schema.empty_table()]))
+    if not (rows.schema.names or _has_rows(rows)):  # such as an empty list in JSON
+        yield pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()
+        return
+    for reader in rows.files:
+        if reader.schema is not None:
+            check_readable(reader.file.name, reader.schema, types)
+    _check_columns(rows.schema.names, types, time_column)
+    tables = itertools.chain(rows.tables(), [rows.schema.empty_table()])
+    yield from _repartitioned(_with_types(tables, types, Path(spine).name))
+
+
+def _has_rows(rows: WholeFiles) -> bool:
+    return any(piece.rows for reader in rows.files for piece in pieces_of(reader, []))
+
+
+def _with_types(
+    tables: Iterable[pa.Table], types: Mapping[str, DType], file: str
+) -> Iterator[pa.Table]:
+    """The tables with the declared types in columns that hold the same values in another type."""
+    first_row = 1
+    for table in tables:
+        typed = table
+        for name, dtype in types.items():
+            values = _in_type(Column(file, name, first_row), table[name], dtype)
+            if values.type != table[name].type:
+                typed = typed.set_column(table.column_names.index(name), name, values)
+        first_row += table.num_rows
+        yield typed
+
+
+def _in_type(column: Column, values: pa.ChunkedArray, dtype: DType) -> pa.ChunkedArray:
+    kind = kind_of(values.type.value_type if pa.types.is_dictionary(values.type) else values.type)
+    if "<" in dtype or kind in ("null", "text" if dtype == "str" else dtype):
+        return values
+    if (kind, dtype) in _CONVERTED:
+        return cast_column(column, values, dtype)
+    is_missing = values.is_null(nan_is_null=True).to_numpy()
+    if is_missing.all():  # the type of a column without values means nothing
+        return pa.nulls(len(values), to_arrow(dtype))
+    row = int(is_missing.argmin())
+    hint = f"Cast the column to {dtype}, the type in the definitions."
+    raise column.bad_value(row, values[row].as_py(), f"is not {dtype}", hint)
 
 
 def _repartitioned(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Any
 
+import numpy as np
 import pandas as pd
+import polars as pl
 import pytest
 
 from tondo.app.surface.arrow_tables import arrow_table
@@ -19,6 +22,12 @@ NAN = float("nan")
     [
         ([{"a": 1}, {"a": 2.5, "b": "x"}], {"a": [1.0, 2.5], "b": [None, "x"]}),
         ([{"a": NAN}, {"a": "x"}], {"a": [None, "x"]}),
+        ({"a": [Decimal("1.5"), 2.5]}, {"a": [1.5, 2.5]}),
+        ({"a": "xy", "b": 1}, {"a": ["xy"], "b": [1]}),
+        (pd.Series([5, 6], pd.RangeIndex(2, name="id"), name="a"), {"a": [5, 6], "id": [0, 1]}),
+        (pl.Series("a", [5]), {"a": [5]}),
+        (pl.Series([{"a": 5}]), {"a": [5]}),
+        (np.array([(1, "x")], [("a", "i4"), ("b", "U1")]), {"a": [1], "b": ["x"]}),
         ({"a": [NAN, "x"]}, {"a": [None, "x"]}),
         (pd.DataFrame({"a": ["x", NAN], "b": [1.5, NAN]}), {"a": ["x", None], "b": [1.5, None]}),
     ],
@@ -33,8 +42,13 @@ def test_rows_keep_all_columns_and_values(rows: Any, columns: dict[str, list[Any
     [
         ([{"a": "x"}, {"a": 46}], "column 'a', row 2: 46 does not"),
         (pd.DataFrame([{"a": "x"}] * 5 + [{"a": 46}]), "column 'a', row 6: 46 does not"),
-        ([{"a": 1}, {"a": 2**70}], "column 'a', row 2: 1180591620717411303424 does not"),
-        ({"a": [Decimal("1.5"), 2.5]}, "column 'a', row 2: 2.5 does not"),
+        ([{"a": 1}, {"a": 2**70}], "column 'a', row 2: 1180591620717411303424 is not"),
+        ({"a": [datetime(2025, 1, 1, tzinfo=UTC), 5]}, "column 'a', row 2: 5 does not"),
+        ({"a": [1, 2], "b": [1]}, "column 'b' has 1 values, but 'a' has 2"),
+        ({"a": "xy", "b": [1, 2]}, "'a' is a single value"),
+        ([("a", 1)], "('a', 1) is not a row"),
+        (pd.DataFrame(index=range(2)), "no columns"),
+        (pl.LazyFrame({"a": [1]}).select("b"), "rows of type LazyFrame"),
         (pd.DataFrame([[1, 2]], columns=["a", "a"]), "two columns 'a'"),
         (5, "rows of type int"),
     ],

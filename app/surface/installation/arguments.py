@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, TypedDict
+from uuid import UUID
 
 from tondo.app.errors import BadInput
 from tondo.app.times import written as written_time
@@ -37,8 +39,46 @@ class Rows(Written, total=False):
 
 
 def joined(names: str | Iterable[str]) -> str:
-    """Names as one text, with commas."""
-    return names if isinstance(names, str) else ",".join(names)
+    """Names as one text, with commas. Raises BadInput for anything but names."""
+    parts = list(names) if isinstance(names, Iterable) and not isinstance(names, str) else [names]
+    for part in parts:
+        if not isinstance(part, str):
+            hint = "Pass names as text, such as 'view:feature' or ['view:*']."
+            raise BadInput(f"expected a name, not a value of type {type(part).__name__}", hint)
+    return ",".join(map(str, parts))
+
+
+def json_row(name: str, row: Any) -> dict[str, Any]:
+    """Keys or request fields as JSON values, from a mapping, a series or a table of one row."""
+    from tondo.features.frames.frame import read_row
+
+    values = {} if row is None else read_row(name, row)
+    return {key: _whole(_json_value(f"{name}[{key!r}]", value)) for key, value in values.items()}
+
+
+def _whole(value: Any) -> Any:
+    """A whole number as an int, which float fields take too: pandas often has floats for ints."""
+    is_whole = isinstance(value, float) and value.is_integer() and abs(value) < 2**53
+    return int(value) if is_whole and str(value) != "-0.0" else value
+
+
+def _json_value(place: str, value: Any) -> Any:
+    if isinstance(value, list):
+        return [_json_value(place, item) for item in value]
+    if isinstance(value, dict):
+        return {key: _json_value(place, item) for key, item in value.items()}
+    if isinstance(value, date):
+        return value.isoformat()
+    if isinstance(value, Decimal):
+        return int(value) if value.is_finite() and value == int(value) else float(value)
+    if isinstance(value, UUID):
+        return str(value)
+    if value is None or isinstance(value, str | int | float):
+        return value
+    if hasattr(value, "tolist"):  # a tensor or a series
+        return _json_value(place, value.tolist())
+    what = f"{place} is {value!r:.80}, which features cannot read"
+    raise BadInput(what, "Use a number, text, a time, a list of them, or None.")
 
 
 def split_written(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -56,14 +96,25 @@ def time_text(moment: Moment | None) -> str | None:
     """A time as text; text stays as it is."""
     if moment is None or isinstance(moment, str):
         return moment
-    return written_time(moment if isinstance(moment, int) else micros(moment))
+    from tondo.features.frames.values import python_value
+
+    value = python_value(moment)
+    if not isinstance(value, datetime | int):
+        hint = "Use a datetime with its time zone, or text such as 2025-03-01T00:00:00Z."
+        raise BadInput(f"{moment!r} is not a time", hint)
+    return written_time(value if isinstance(value, int) else micros(value))
 
 
 def length_text(length: Length | None) -> str | None:
     """A length of time as text; text stays as it is."""
     if length is None or isinstance(length, str):
         return length
-    exact = length if isinstance(length, int) else length // timedelta(microseconds=1)
+    from tondo.features.frames.values import python_value
+
+    value = python_value(length)
+    if not isinstance(value, timedelta | int):
+        raise BadInput(f"{length!r} is not a length of time", "Use a timedelta, or text like 7d.")
+    exact = int(value) if isinstance(value, int) else value // timedelta(microseconds=1)
     if exact % MILLISECOND:
         raise BadInput(f"{exact} µs is not a whole number of milliseconds", "Round it.")
     return f"{exact // MILLISECOND}ms"

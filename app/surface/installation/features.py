@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
@@ -13,6 +14,7 @@ from tondo.app.surface.installation.arguments import (
     Rows,
     Written,
     joined,
+    json_row,
     length_text,
     split_written,
     time_text,
@@ -98,14 +100,12 @@ class Features(Calls):
         of event time (a UTC day, or FROM/UNTIL) whose rows the new ones replace. The other options
         say how the rows are written, such as ``times="Europe/Berlin"``.
         """
+        from tondo.app.surface.arrow_tables import load_readable
+
         request: dict[str, Any] = {"stream": stream, "again": again, "replace": replace}
         request |= {"written": written, "definitions": self._definitions(project)}
-        title = f"ingest {source}"
-        return Result(
-            self._work(
-                operations.data.ingest, title, files={"rows": rows}, source=source, request=request
-            )
-        )
+        work = partial(self._work, operations.data.ingest, f"ingest {source}", source=source)
+        return Result(load_readable(rows, lambda some: work(files={"rows": some}, request=request)))
 
     def join(
         self,
@@ -127,8 +127,10 @@ class Features(Calls):
         ``within`` that time (default: a week), matched on the columns ``label_on`` (default: the
         entity keys). ``as_of`` reads the lake as it was at that time. The other options say how the
         rows are written, such as ``times="Europe/Berlin"``.
+
+        Other columns are returned as they were given, and ``to_pandas()`` restores a pandas index.
         """
-        from tondo.app.surface.arrow_tables import read_arrow
+        from tondo.app.surface.arrow_tables import with_added_columns
 
         options: dict[str, Any] = {
             "time": time,
@@ -138,8 +140,12 @@ class Features(Calls):
         }
         options |= {"label_on": label_on, "as_of": as_of, **more}
         with self._scratch() as folder:
-            self.write_join(rows, features, folder / "joined.arrow", **options)
-            return read_arrow(folder / "joined.arrow")
+            return with_added_columns(
+                rows,
+                folder / "joined.arrow",
+                lambda some, out: self.write_join(some, features, out, **options),
+                may_drop_rows=more.get("unlabelled") == "drop",
+            )
 
     def write_join(
         self, rows: Any, features: str | Iterable[str], out: str | Path, **options: Any
@@ -173,10 +179,8 @@ class Features(Calls):
 
         With ``text``, keys and request fields are converted from text.
         """
-        from tondo.app.store.features import plain_values
-
-        query: dict[str, Any] = {"features": joined(service), "keys": plain_values(keys)}
-        query |= {"request": plain_values(request or {}), "at": time_text(at)}
+        query: dict[str, Any] = {"features": joined(service), "keys": json_row("keys", keys)}
+        query |= {"request": json_row("request", request), "at": time_text(at)}
         query |= {"explain": explain, "text": text}
         return Result(self._do(operations.data.read_values, request=query))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
@@ -106,12 +107,11 @@ class Models(Calls):
 
         For two towers, ``part`` (query or item) returns the vectors of one side instead.
         """
-        from tondo.app.surface.arrow_tables import read_arrow
+        from tondo.app.surface.arrow_tables import with_added_columns
 
         with self._scratch() as folder:
-            out, about = folder / "predicted.arrow", {"time": time, "part": part}
-            self.write_predictions(reference, rows, out, **about, **written)
-            return read_arrow(out)
+            write = partial(self.write_predictions, reference, time=time, part=part, **written)
+            return with_added_columns(rows, folder / "predicted.arrow", write)
 
     def write_predictions(
         self, reference: str, rows: Any, out: str | Path, *, run: str = "", **options: Any
@@ -177,6 +177,9 @@ class Models(Calls):
 
     def export_model(self, reference: str, out: str | Path) -> Result:
         """Writes a version into one signed file, which another installation can import."""
+        from tondo.features.offline.outputs import check_writable
+
+        check_writable(Path(out))
         return Result(self._work(operations.models.export, "export", out=out, reference=reference))
 
     def prune_models(

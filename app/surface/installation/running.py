@@ -9,6 +9,7 @@ from tondo.app import operations
 from tondo.app.surface.installation.arguments import (
     Length,
     Moment,
+    json_row,
     length_text,
     time_text,
 )
@@ -104,9 +105,7 @@ class Running(Calls):
         explain: bool = False,
     ) -> Result:
         """Gets one prediction from the service, with the model's version and degradation."""
-        from tondo.app.store.features import plain_values
-
-        body = {"entities": plain_values(entities), "request": plain_values(request or {})}
+        body = {"entities": json_row("entities", entities), "request": json_row("request", request)}
         return self.ask_model(model, body, explain=explain)
 
     def ask_model(self, model: str, body: Mapping[str, Any], *, explain: bool = False) -> Result:

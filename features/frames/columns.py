@@ -1,0 +1,256 @@
+"""Converts one column of rows in memory to Arrow, without changing the meaning of a value.
+
+Arrow's own inference is only trusted with values of one kind. Given a mixture, it takes local times
+for UTC, cuts times down to dates, and reads numbers as times.
+"""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from datetime import UTC
+from functools import partial
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from tondo.features.errors import BadInput
+from tondo.features.frames.values import (
+    PLAIN,
+    is_from,
+    is_nan,
+    kind_of_value,
+    python_value,
+    text_of,
+)
+
+CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError, pa.ArrowException)
+"""What Arrow raises for values that it cannot convert."""
+_NUMBERS = frozenset({"int", "float"})
+_TIMES = frozenset({"time", "local time", "date", "text"})
+_shown = reprlib.Repr()
+_shown.maxstring = _shown.maxother = 80
+
+
+@dataclass(frozen=True, slots=True)
+class FrameColumn:
+    """A column of rows in memory, as two Arrow arrays.
+
+    ``values`` are returned to the caller, and ``stored`` are the same in a type that Parquet has.
+    If Arrow has no type for the values, both are text and ``is_text_copy`` is set. ``problem`` is
+    then the error to raise if features read the column. ``pandas_type`` names a nullable dtype.
+    """
+
+    name: str
+    values: Any
+    stored: Any
+    is_text_copy: bool = False
+    problem: BadInput | None = None
+    pandas_type: str = ""
+
+
+def read_column(name: str, values: Any) -> FrameColumn:
+    """Converts a pandas or Polars series, an Arrow or NumPy array, or any other collection."""
+    if is_from("pandas", values, "Series", "Index", "ExtensionArray"):
+        return _of_pandas(name, values)
+    if is_from("polars", values, "Series"):
+        return _of_polars(name, values)
+    if isinstance(values, pa.Array | pa.ChunkedArray):
+        return _of_arrow(name, values)
+    if isinstance(values, np.ndarray) and values.dtype.kind != "O":
+        with suppress(*CONVERSION_ERRORS):
+            return _of_arrow(name, pa.array(values))
+    return _of_python(name, list(values))
+
+
+def _of_pandas(name: str, series: Any) -> FrameColumn:
+    dtype = series.dtype
+    if is_from("pandas", dtype, "SparseDtype"):
+        return _of_pandas(name, _array_of(series).astype(object))
+    if is_from("pandas", dtype, "CategoricalDtype"):
+        return _of_categorical(name, _array_of(series))
+    if dtype.name != "object":
+        with suppress(*CONVERSION_ERRORS):
+            column = _of_arrow(name, pa.array(series, from_pandas=True))
+            return replace(column, pandas_type=_nullable_type(dtype))
+    return _of_python(name, [None if is_nan(value) else value for value in series.tolist()])
+
+
+def _array_of(series: Any) -> Any:
+    return getattr(series, "array", series)
+
+
+def _nullable_type(dtype: Any) -> str:
+    """The name of a dtype such as Int64, if pandas can restore it from that name and from Arrow."""
+    with suppress(*CONVERSION_ERRORS):
+        if hasattr(dtype, "__from_arrow__") and dtype.construct_from_string(str(dtype)) == dtype:
+            return str(dtype)
+    return ""
+
+
+def _of_categorical(name: str, categorical: Any) -> FrameColumn:
+    categories = _of_pandas(name, categorical.categories)
+    if categories.is_text_copy:  # the values in use may still have one type
+        return _of_pandas(name, categorical.astype(object))
+    codes = pa.array(categorical.codes, mask=categorical.codes < 0)
+    labels = categories.values
+    if isinstance(labels.type, pa.BaseExtensionType):
+        labels = categories.stored  # pandas cannot restore categories of intervals from Arrow
+    if isinstance(labels, pa.ChunkedArray):
+        labels = labels.combine_chunks()
+    return _of_arrow(
+        name, pa.DictionaryArray.from_arrays(codes, labels, ordered=bool(categorical.ordered))
+    )
+
+
+def _of_polars(name: str, series: Any) -> FrameColumn:
+    # Polars exports objects as their memory addresses, and 128-bit integers in a private format.
+    if any(word in str(series.dtype.base_type()) for word in ("Object", "Int128")):
+        return _of_python(name, series.to_list())
+    try:
+        return _of_arrow(name, series.to_arrow())
+    except CONVERSION_ERRORS:
+        return _of_python(name, series.to_list())
+
+
+def _of_arrow(name: str, values: Any) -> FrameColumn:
+    if pa.types.is_run_end_encoded(values.type):
+        values = pc.run_end_decode(values)
+    if getattr(values.type, "extension_name", "") in ("pandas.period", "pandas.interval"):
+        texts = _texts(values.type.to_pandas_dtype().__from_arrow__(values).tolist())
+        return FrameColumn(name, values, texts)
+    try:
+        values = _cast(values, _without_views(values.type))
+        stored = _cast(values, _stored_type(values.type))
+        if not pa.types.is_primitive(stored.type) or pa.types.is_interval(stored.type):
+            pq.write_table(pa.table({name: stored[:1]}), pa.BufferOutputStream())
+    except CONVERSION_ERRORS:
+        what = f"column {name!r} has the type {values.type}, which features cannot read"
+        problem = BadInput(what, "Convert it to numbers, text or times.")
+        return FrameColumn(name, values, _texts(values.to_pylist()), problem=problem)
+    return FrameColumn(name, values, stored)
+
+
+def _cast(values: Any, kind: pa.DataType) -> Any:
+    return values if values.type == kind else values.cast(kind)
+
+
+def _without_views(kind: pa.DataType) -> pa.DataType:
+    """The type with plain text and bytes, because many of Arrow's functions do not take views."""
+    if pa.types.is_string_view(kind):
+        return pa.large_string()
+    if pa.types.is_binary_view(kind):
+        return pa.large_binary()
+    if pa.types.is_dictionary(kind):
+        return pa.dictionary(kind.index_type, _without_views(kind.value_type), kind.ordered)
+    return _with_parts(kind, _without_views)
+
+
+def _stored_type(kind: pa.DataType) -> pa.DataType:
+    """The type without what Parquet cannot read back: most dictionaries, and lists of one size."""
+    if pa.types.is_dictionary(kind):
+        is_text = kind.value_type in (pa.string(), pa.large_string())
+        return kind if is_text else _stored_type(kind.value_type)
+    if pa.types.is_fixed_size_list(kind):
+        kind = pa.list_(kind.value_field)
+    return _with_parts(kind, _stored_part)
+
+
+def _stored_part(kind: pa.DataType) -> pa.DataType:
+    return _stored_type(kind.value_type if pa.types.is_dictionary(kind) else kind)
+
+
+def _with_parts(kind: pa.DataType, change: Callable[[pa.DataType], pa.DataType]) -> pa.DataType:
+    """A list or struct type in which ``change`` was applied to the types of its parts."""
+    if pa.types.is_struct(kind):
+        return pa.struct([field.with_type(change(field.type)) for field in kind])
+    if pa.types.is_list(kind) or pa.types.is_large_list(kind):
+        make = pa.list_ if pa.types.is_list(kind) else pa.large_list
+        return make(kind.value_field.with_type(change(kind.value_type)))
+    return kind
+
+
+def _of_python(name: str, values: list[Any]) -> FrameColumn:
+    types = set(map(type, values)) - {type(None)}
+    if len(types) <= 1 and types <= {*PLAIN, list, np.ndarray}:  # the usual case, and fast
+        with suppress(*CONVERSION_ERRORS):
+            return _of_arrow(name, pa.array(values))
+    values = [python_value(value) for value in values]
+    kinds = _kinds(values)
+    if not kinds <= _NUMBERS:
+        values = [None if is_nan(value) else value for value in values]
+    if (array := _array(values, kinds)) is not None:
+        return _of_arrow(name, array)
+    texts = _texts(values)
+    # Text in ISO 8601 says for each time whether it has a zone, so features can read it.
+    is_readable = len(kinds) > 1 and kinds <= _TIMES
+    problem = None if is_readable else _problem(name, values)
+    return FrameColumn(name, texts, texts, is_text_copy=True, problem=problem)
+
+
+def _kinds(values: Sequence[Any]) -> set[str]:
+    return {kind_of_value(value) for value in values if value is not None and not is_nan(value)}
+
+
+def _array(values: Sequence[Any], kinds: set[str]) -> pa.Array | None:
+    """The values as an array of one type, or None if no type holds all of them."""
+    for convert in _conversions(kinds):
+        with suppress(*CONVERSION_ERRORS):
+            return convert(values)
+    return None
+
+
+def _conversions(kinds: set[str]) -> list[Callable[[Sequence[Any]], pa.Array]]:
+    """The ways to convert values of these kinds, the most faithful first."""
+    nan_as_null = partial(pa.array, from_pandas=True)
+    if kinds == {"int"}:
+        return [pa.array, nan_as_null, partial(nan_as_null, type=pa.uint64())]
+    if kinds <= _NUMBERS:
+        return [pa.array]
+    if kinds <= {"decimal", *_NUMBERS}:
+        as_floats = _each(lambda number: number if isinstance(number, int) else float(number))
+        return [as_floats] if "float" in kinds else [pa.array, as_floats]
+    if kinds == {"uuid"}:
+        return [_each(lambda uuid: uuid.bytes, pa.uuid())]
+    if kinds == {"uuid", "text"}:
+        return [_each(str)]
+    if kinds == {"time"}:  # Arrow has no name for some zones
+        return [pa.array, _each(lambda moment: moment.astimezone(UTC))]
+    return [pa.array, nan_as_null] if len(kinds) == 1 else []
+
+
+def _each(
+    convert: Callable[[Any], Any], kind: pa.DataType | None = None
+) -> Callable[[Sequence[Any]], pa.Array]:
+    return lambda values: pa.array([None if v is None else convert(v) for v in values], kind)
+
+
+def _texts(values: Sequence[Any]) -> pa.Array:
+    present = (None if is_nan(value) else python_value(value) for value in values)
+    return pa.array(map(text_of, present), pa.string())
+
+
+def _problem(name: str, values: Sequence[Any]) -> BadInput:
+    """The error for the first value that does not fit those before it, found by bisection."""
+    good, bad = 0, len(values)
+    while bad - good > 1:
+        middle = (good + bad) // 2
+        if _array(values[:middle], _kinds(values[:middle])) is None:
+            bad = middle
+        else:
+            good = middle
+    value = values[bad - 1]
+    place = f"column {name!r}, row {bad}: {_shown.repr(value)}"
+    if _array([value], _kinds([value])) is None:
+        hint = "Use valid text, times, or numbers of at most 64 bits."
+        return BadInput(f"{place} is not a value that features can read", hint)
+    first = next(each for each in values if each is not None and not is_nan(each))
+    return BadInput(
+        f"{place} does not have the type of the values before it, such as {_shown.repr(first)}",
+        "Give all values of the column one type, and use None for missing ones.",
+    )

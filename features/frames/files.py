@@ -1,0 +1,124 @@
+"""Writes rows in memory to a file for the readers, and restores their columns in a result."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import orjson
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.features.errors import BadInput
+from tondo.features.frames.columns import FrameColumn
+from tondo.features.frames.frame import Frame
+from tondo.features.reading.names import matched
+
+FILE_NAMES = ("rows.parquet", "rows.json")
+_PROBLEM = b"tondo.problem"
+"""The key in a column's metadata for the reason why features may not read its text."""
+_ROW = "__row_of_frame"
+_log = logging.getLogger("tondo")
+
+
+def stored_table(frame: Frame) -> pa.Table:
+    """The rows in types that Parquet has. The readers of files skip columns without a name."""
+    columns = [column for column in frame.columns if column.name]
+    schema = pa.schema([_field(column) for column in columns])
+    return pa.Table.from_arrays([column.stored for column in columns], schema=schema)
+
+
+def _field(column: FrameColumn) -> pa.Field:
+    problem = column.problem
+    metadata = problem and {_PROBLEM: orjson.dumps([problem.what, problem.hint])}
+    return pa.field(column.name, column.stored.type, metadata=metadata)
+
+
+def write_frame(frame: Frame, folder: Path) -> Path:
+    """Writes the rows to a file in the folder; without rows and columns, as an empty JSON list."""
+    parquet, json = (folder / name for name in FILE_NAMES)
+    if not (frame.columns or frame.rows):
+        json.write_text("[]")
+        return json
+    pq.write_table(stored_table(frame), parquet)
+    return parquet
+
+
+def check_readable(place: str, schema: pa.Schema, needed: Iterable[str]) -> None:
+    """Raises BadInput if a needed column of such a file is only text in place of other values."""
+    marked = {field.name: field.metadata for field in schema if _PROBLEM in (field.metadata or {})}
+    for name in matched(place, needed, schema.names).values() if marked else ():
+        if name in marked:
+            raise BadInput(*orjson.loads(marked[name][_PROBLEM]))
+
+
+def with_row_numbers(frame: Frame) -> Frame:
+    """Adds a column by which ``restored`` finds the rows of a result that leaves some out."""
+    if not frame.columns:
+        return frame
+    numbers = pa.array(np.arange(frame.rows))
+    return replace(frame, columns=[*frame.columns, FrameColumn(_ROW, numbers, numbers)])
+
+
+def restored(frame: Frame, result: pa.Table) -> pa.Table:
+    """A result that begins with the frame's stored columns, with these as the caller gave them.
+
+    Columns that were converted for features, such as times from text, stay converted. The levels of
+    a pandas index follow the frame's columns, and ``to_pandas`` makes them the index again.
+    """
+    if not frame.columns:
+        return result
+    positions = result[_ROW] if _ROW in result.column_names else None
+    sent = _as_read(stored_table(frame).schema)
+    names, arrays = result.column_names[: len(sent)], result.columns[: len(sent)]
+    returned = iter(zip(names, arrays, sent.types, strict=True))
+    columns: list[FrameColumn] = []
+    for column in frame.columns:
+        name, values, kind = next(returned) if column.name else ("", None, None)
+        if values is not None and values.type != kind:
+            columns.append(FrameColumn(name, values, values))
+        elif name != _ROW:
+            columns.append(_rows_of(replace(column, name=name), positions))
+    columns += [_rows_of(level, positions) for level in frame.index]
+    for column in columns:
+        if column.is_text_copy:
+            _log.warning("Arrow has no type for the values of %r: they are text now", column.name)
+    return pa.Table.from_arrays(
+        [*(column.values for column in columns), *result.columns[len(sent) :]],
+        names=[*(column.name for column in columns), *result.column_names[len(sent) :]],
+        metadata=_pandas_metadata(columns, [level.name for level in frame.index]),
+    )
+
+
+def _as_read(schema: pa.Schema) -> pa.Schema:
+    """The types that columns have after a trip through Parquet, such as ms for times in seconds."""
+    file = pa.BufferOutputStream()
+    pq.write_table(schema.empty_table(), file)
+    return pq.read_schema(pa.BufferReader(file.getvalue()))
+
+
+def _rows_of(column: FrameColumn, positions: pa.ChunkedArray | None) -> FrameColumn:
+    return column if positions is None else replace(column, values=column.values.take(positions))
+
+
+def _pandas_metadata(columns: list[FrameColumn], index: list[str]) -> dict[bytes, bytes] | None:
+    """Tells ``to_pandas`` the index and the nullable dtypes, in the format that pandas documents.
+
+    Levels have no names, because a named one is a column too, and pandas would find it ambiguous.
+    """
+    described = [
+        {
+            "name": None if column.name in index else column.name,
+            "field_name": column.name,
+            "pandas_type": "object",
+            "numpy_type": column.pandas_type or "object",
+            "metadata": None,
+        }
+        for column in columns
+        if column.pandas_type not in ("", "str") or column.name in index
+    ]
+    about = {"index_columns": index, "column_indexes": [], "columns": described}
+    return {b"pandas": orjson.dumps(about)} if described else None

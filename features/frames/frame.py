@@ -1,0 +1,245 @@
+"""Reads rows in memory as Arrow columns, whichever library or container holds them."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.boundary import is_from_user_code, summary_of
+from tondo.features.errors import BadInput, TondoError
+from tondo.features.frames.columns import FrameColumn, read_column
+from tondo.features.frames.values import is_from, is_nan, python_value
+from tondo.features.reading.names import doubled, is_index
+
+_KINDS_OF_ROWS = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
+_ROW_FORM = "Write each row as {'column': value}."
+
+
+@dataclass(frozen=True, slots=True)
+class Frame:
+    """Rows in memory, by column.
+
+    ``index`` has the levels of a pandas index, unless that only counts the rows from 0. Its named
+    levels are among the ``columns`` as well.
+    """
+
+    columns: Sequence[FrameColumn]
+    rows: int
+    index: Sequence[FrameColumn] = ()
+
+
+def read_frame(rows: Any) -> Frame:
+    """Reads a table of any library, a mapping of columns, an iterable of rows, or a single row.
+
+    Raises BadInput for anything else, and for two columns with one name.
+    """
+    if isinstance(rows, Frame):
+        return rows
+    if is_from("pandas", rows, "Series"):
+        return read_frame([_pandas_row(rows)] if _is_pandas_row(rows) else rows.to_frame())
+    if is_from("pandas", rows, "DataFrame"):
+        return _of_pandas(rows)
+    if is_from("polars", rows, "LazyFrame"):
+        return read_frame(_evaluated(rows, rows.collect))
+    if is_from("polars", rows, "Series"):
+        is_struct = is_from("polars", rows.dtype, "Struct")
+        return read_frame(rows.struct.unnest() if is_struct else rows.to_frame())
+    if is_from("polars", rows, "DataFrame"):
+        return _of_columns([(column.name, column) for column in rows.get_columns()], rows.height)
+    if isinstance(rows, Mapping):
+        return _of_mapping(rows)
+    if isinstance(rows, np.ndarray) and rows.dtype.names:
+        return _of_mapping({name: rows[name] for name in rows.dtype.names})
+    if is_from("pyarrow", rows, "Dataset", "Scanner"):
+        return read_frame(_evaluated(rows, rows.to_table))
+    if _is_arrow(rows) and not isinstance(rows, Sequence):
+        table = rows if isinstance(rows, pa.Table) else _evaluated(rows, lambda: pa.table(rows))
+        columns = zip(table.column_names, table.columns, strict=True)
+        return _of_columns([(n, c) for n, c in columns if not is_index(n)], table.num_rows)
+    if isinstance(rows, Iterable) and not isinstance(rows, str | bytes):
+        return _of_rows(_mappings(rows))
+    raise BadInput(f"cannot read rows of type {type(rows).__name__} as a table", _KINDS_OF_ROWS)
+
+
+def is_table(rows: Any) -> bool:
+    """Whether the rows are a table of some library, rather than Python's lists or dictionaries."""
+    if isinstance(rows, Mapping | Sequence):
+        return False
+    return (
+        _is_arrow(rows)
+        or is_from("pandas", rows, "DataFrame", "Series")
+        or is_from("polars", rows, "LazyFrame")
+        or is_from("pyarrow", rows, "Dataset", "Scanner")
+        or (isinstance(rows, np.ndarray) and bool(rows.dtype.names))
+    )
+
+
+def read_rows(rows: Any, needed: Collection[str] | None = None) -> list[dict[str, Any]]:
+    """The same rows as ``read_frame`` takes, as dictionaries of Python values.
+
+    Raises BadInput, too, if one of the ``needed`` columns (default: all) has values of no one type.
+    """
+    if isinstance(rows, Iterable) and not (
+        is_table(rows) or isinstance(rows, Mapping | str | bytes)
+    ):
+        return [python_value(row) for row in _mappings(rows)]
+    frame = read_frame(rows)
+    columns = {}
+    for column in frame.columns:
+        if needed is None or column.name in needed:
+            if column.problem is not None:
+                raise column.problem
+            columns[column.name] = _in_micros(column.stored).to_pylist()
+        else:
+            columns[column.name] = [None] * frame.rows
+    return [{name: values[row] for name, values in columns.items()} for row in range(frame.rows)]
+
+
+def read_row(name: str, row: Any, needed: Collection[str] | None = None) -> dict[str, Any]:
+    """One row as a dictionary of Python values, from a mapping, a series or a table of one row.
+
+    ``name`` is the argument that has the row. Raises BadInput for anything else.
+    """
+    if is_table(row) and not (is_from("pandas", row, "Series") and _is_pandas_row(row)):
+        rows = read_rows(row, needed)
+        if len(rows) != 1:
+            raise BadInput(f"{name} has {len(rows)} rows, not one", "Pass one row at a time.")
+        return rows[0]
+    if (mapping := _mapping(row)) is None:
+        raise BadInput(f"{name} is of type {type(row).__name__}, not a row", _ROW_FORM)
+    return {_name_of(column): python_value(value) for column, value in mapping.items()}
+
+
+def _in_micros(values: Any) -> Any:
+    """Times rounded down to µs, which is all that Python's datetime has."""
+    if not (pa.types.is_timestamp(values.type) and values.type.unit == "ns"):
+        return values
+    micros = [None if ns is None else ns // 1_000 for ns in values.cast(pa.int64()).to_pylist()]
+    return pa.array(micros, pa.timestamp("us", values.type.tz))
+
+
+def _is_arrow(rows: Any) -> bool:
+    return hasattr(rows, "__arrow_c_stream__") or hasattr(rows, "__arrow_c_array__")
+
+
+def _evaluated(rows: Any, evaluate: Any) -> Any:
+    """Runs a query or reads a stream of another library, which may fail in any way."""
+    try:
+        return evaluate()
+    except Exception as error:
+        if isinstance(error, TondoError) or is_from_user_code(error):
+            raise
+        what = f"cannot read rows of type {type(rows).__name__} as a table: {summary_of(error)}"
+        raise BadInput(what, f"Check that the rows can be computed. {_KINDS_OF_ROWS}") from error
+
+
+def _name_of(label: Any) -> str:
+    """The name of a column as text, in the form that Arrow gives the labels of pandas."""
+    if isinstance(label, tuple):
+        return str(tuple(map(_name_of, label)))
+    return label.decode(errors="replace") if isinstance(label, bytes) else str(label)
+
+
+def _of_columns(columns: Sequence[tuple[Any, Any]], rows: int) -> Frame:
+    names = [_name_of(label) for label, _ in columns]
+    for twice in sorted(doubled(names)):
+        raise BadInput(f"there are two columns {twice!r}", "Rename or drop one of them.")
+    if rows and not columns:
+        raise BadInput("the rows have no columns", "Add the keys and the time of each row.")
+    pairs = zip(names, columns, strict=True)
+    return Frame([read_column(name, values) for name, (_, values) in pairs], rows)
+
+
+def _of_pandas(frame: Any) -> Frame:
+    index, columns = frame.index, [pair for pair in frame.items() if not is_index(str(pair[0]))]
+    levels = [index.get_level_values(level) for level in range(index.nlevels)]
+    for label, values in zip(index.names, levels, strict=True):
+        if label is not None and _name_of(label) not in (_name_of(name) for name, _ in columns):
+            columns.append((label, values))
+    result = _of_columns(columns, len(frame))
+    is_count = index.dtype.kind in "iu" and index.tolist() == list(range(len(index)))
+    if is_count or not len(index):
+        return result
+    kept = [read_column(f"__index_level_{n}__", values) for n, values in enumerate(levels)]
+    return dataclasses.replace(result, index=kept)
+
+
+def _is_pandas_row(series: Any) -> bool:
+    """Whether a series is a row such as ``frame.iloc[0]``, whose labels are names of columns."""
+    labels = series.index
+    is_column = labels.name is not None and isinstance(series.name, str)
+    return not is_column and labels.nlevels == 1 and any(isinstance(n, str) for n in labels)
+
+
+def _pandas_row(series: Any) -> dict[Any, Any]:
+    for twice in sorted(doubled(map(_name_of, series.index))):
+        raise BadInput(f"there are two columns {twice!r}", "Rename or drop one of them.")
+    return {name: None if is_nan(value) else value for name, value in series.items()}
+
+
+def _of_mapping(columns: Mapping[Any, Any]) -> Frame:
+    """Columns by name; or one row, if none of the values is a collection."""
+    single = [name for name, values in columns.items() if not _is_collection(values)]
+    if columns and len(single) == len(columns):
+        return _of_rows([columns])
+    if single:
+        raise BadInput(
+            f"{single[0]!r} is a single value, but other columns are lists",
+            "Give every column a list of values. For one row, write [{'column': value}].",
+        )
+    if columns and all(isinstance(values, Mapping) for values in columns.values()):
+        # As from DataFrame.to_dict(): each column maps the labels of the rows to its values.
+        labels = dict.fromkeys(label for values in columns.values() for label in values)
+        return _of_rows([{n: values.get(row) for n, values in columns.items()} for row in labels])
+    for name, values in columns.items():
+        if isinstance(values, Mapping | set | frozenset):
+            what = f"column {name!r} is a {type(values).__name__}, not a list of values"
+            raise BadInput(what, "Give every column a list of values, in the order of the rows.")
+    sized = {n: v if hasattr(v, "__len__") else list(v) for n, v in columns.items()}
+    first = next(iter(sized), None)
+    for name, values in sized.items():
+        if len(values) != len(sized[first]):
+            raise BadInput(
+                f"column {name!r} has {len(values)} values, but {first!r} has {len(sized[first])}",
+                "Give every column one value for each row, and None for missing ones.",
+            )
+    return _of_columns(list(sized.items()), len(sized[first]) if sized else 0)
+
+
+def _is_collection(values: Any) -> bool:
+    is_scalar = isinstance(values, str | bytes | bytearray) or getattr(values, "ndim", 1) == 0
+    return isinstance(values, Iterable) and not is_scalar
+
+
+def _of_rows(rows: Sequence[Mapping[Any, Any]]) -> Frame:
+    names = dict.fromkeys(name for row in rows for name in row)
+    return _of_columns([(name, [row.get(name) for row in rows]) for name in names], len(rows))
+
+
+def _mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
+    mappings = []
+    for row in rows:
+        if (mapping := _mapping(row)) is None:
+            raise BadInput(f"{row!r:.80} is not a row", _ROW_FORM)
+        mappings.append(mapping)
+    return mappings
+
+
+def _mapping(row: Any) -> Mapping[Any, Any] | None:
+    """A row by the names of its columns, or None if it has no names."""
+    if isinstance(row, Mapping):
+        return row
+    if is_from("pandas", row, "Series"):
+        return _pandas_row(row)
+    if hasattr(row, "_asdict"):  # a named tuple
+        return dict(row._asdict())
+    if dataclasses.is_dataclass(row) and not isinstance(row, type):
+        return {field.name: getattr(row, field.name) for field in dataclasses.fields(row)}
+    if is_from("sqlite3", row, "Row") or is_from("pydantic", row, "BaseModel"):
+        return dict(row)
+    return None

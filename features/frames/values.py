@@ -1,0 +1,80 @@
+"""Converts the scalars of NumPy, pandas and Arrow to Python's own, and tells their kinds apart."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+import numpy as np
+import pyarrow as pa
+
+PLAIN = frozenset({type(None), bool, bytes, float, int, str})
+"""The types whose values need no conversion."""
+_MISSING = frozenset({"MaskedConstant", "NAType", "NaTType"})
+_KINDS: tuple[tuple[Any, str], ...] = (
+    (bool, "bool"),  # before int, which it derives from
+    (int, "int"),
+    (float, "float"),
+    (str, "text"),
+    (Decimal, "decimal"),
+    (date, "date"),
+    (time, "time of day"),
+    (timedelta, "duration"),
+    (UUID, "uuid"),
+    (bytes | bytearray, "bytes"),
+    (list, "list"),
+    (dict, "dict"),
+)
+
+
+def is_from(library: str, value: Any, *classes: str) -> bool:
+    """Whether the value is an instance of one of the library's classes with these names."""
+    return any(
+        base.__name__ in classes and base.__module__.partition(".")[0] == library
+        for base in type(value).__mro__
+    )
+
+
+def python_value(value: Any) -> Any:
+    """The value in Python's own types, also inside lists and dictionaries. NA and NaT are None."""
+    if type(value) in PLAIN:
+        return value
+    if type(value).__name__ in _MISSING:
+        return None
+    if isinstance(value, np.datetime64 | np.timedelta64):
+        # In nanoseconds, item() would return a bare number.
+        return value.astype(f"{type(value).__name__}[us]").item()
+    if isinstance(value, np.generic):
+        return value.item()
+    if isinstance(value, pa.Scalar):
+        return value.as_py()
+    if isinstance(value, np.ndarray) and not value.ndim:
+        return python_value(value[()])
+    if isinstance(value, np.ndarray | list | tuple | set | frozenset):
+        return [python_value(item) for item in value]
+    if isinstance(value, Mapping):
+        return {key: python_value(item) for key, item in value.items()}
+    return None if isinstance(value, Decimal) and value.is_nan() else value
+
+
+def is_nan(value: Any) -> bool:
+    """Whether the value is the float NaN, which pandas uses for missing values of any type."""
+    return isinstance(value, float) and value != value
+
+
+def kind_of_value(value: Any) -> str:
+    """The kind of a Python value, such as ``int`` or ``local time``; ``object`` for any other."""
+    if isinstance(value, datetime):
+        return "local time" if value.utcoffset() is None else "time"
+    return next((kind for classes, kind in _KINDS if isinstance(value, classes)), "object")
+
+
+def text_of(value: Any) -> str | None:
+    """The value as valid Unicode text, with times in ISO 8601. None stays None."""
+    if value is None:
+        return None
+    text = value.isoformat() if isinstance(value, date) else str(value)
+    return text.encode(errors="backslashreplace").decode()
