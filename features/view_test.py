@@ -14,6 +14,7 @@ import pyarrow as pa
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.boundary import boundary
 from tondo.features.dtypes import DType, dtype_of, element_of, to_arrow
+from tondo.features.durations import plain
 from tondo.features.errors import BadInput, ValueStateError
 from tondo.features.facts import ALWAYS, ARRIVED, HELD_SINCE
 from tondo.features.frames.frame import is_table, read_row, read_rows
@@ -21,6 +22,7 @@ from tondo.features.frames.values import is_nan, python_value
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import read_features
 from tondo.features.language.types import NULL, infer
+from tondo.features.language.units import Units, assumed
 from tondo.features.language.values import checked_value
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ViewPlan
@@ -63,8 +65,10 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     values = {n: _checked(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
     q = _moment(at)
     wrong: set[str] = set()
+    units = Units(view.request, {name: assumed(name, schema[f"@{name}"]) for name in reads})
+    features = units.convert_all(view.name, view.features, view.evaluation_order())
     for name in view.evaluation_order():
-        expr, column = view.features[name], f"@{name}"
+        expr, column = features[name], f"@{name}"
         schema[column], values[column] = infer(expr, schema), None
         try:
             if wrong.isdisjoint(expr.names()):
@@ -143,7 +147,7 @@ def _dtype_of_value(value: Any) -> DType:
         return f"list<{items.pop() if len(items) == 1 else 'float'}>"
     if isinstance(value, datetime | Decimal):  # pandas has a subclass of datetime
         return "time" if isinstance(value, datetime) else "float"
-    return dtype_of(type(value))
+    return dtype_of(type(plain(value)))
 
 
 def events_table(

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from tondo.features.dtypes import DType, element_of
+from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import fits, is_unicode, micros
 
@@ -34,7 +35,7 @@ def checked_value(place: str, value: Any, dtype: DType) -> Any:
 
 
 def _is_int(value: Any) -> bool:
-    return type(value) is int and fits(value)
+    return (type(value) is int or type(value) is Duration) and fits(value)
 
 
 def _is_text(value: Any) -> bool:
