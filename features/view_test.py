@@ -129,8 +129,12 @@ def _parsed_time(place: str, value: str | date, format: Format) -> int | None:
     try:
         times = cast_column(Column("rows", place, format=format), pa.array([value]), "time")
     except BadColumn:
-        why = "is not time" if isinstance(value, str) else "is naive: it has no time zone"
-        hint = "Use a datetime with its time zone, as in tzinfo=UTC, or set times= in the source."
+        why = (
+            "is not time, or has no time zone"
+            if isinstance(value, str)
+            else "is naive: it has no time zone"
+        )
+        hint = "Use a datetime with its time zone, as in tzinfo=UTC."
         raise BadInput(f"{place}: {value!r} {why}", hint) from None
     micros: int | None = times[0].value
     return micros

@@ -75,6 +75,7 @@ ORDER = {"id": "int", "who": "str", "shop": "int", "price": "float", "paid": "bo
 REQUEST = {"amount": "float", "express": "bool"}
 KEYS = {"who": "str", "shop": "int"}
 QUESTION = {**KEYS, **REQUEST, "event_time": "time"}
+SHARES = {"first": 50, "second": 50}
 FEATURES = ["spent__orders", "spent__paid", "sold__n", "basket__twice", "basket__slow"]
 
 
@@ -128,11 +129,17 @@ class World:
         self.questions = [random_row(random, QUESTION, gaps=0.15) for _ in range(60)]
         self.joined = store.join(self.questions, "inputs", label="orders:price").to_pylist()
         self.predicted = store.predict_rows(f"{FAMILY}:1", self.questions).to_pylist()
+        first = store.create_set(self.questions, "inputs", shares=SHARES).table("first")
+        self._first = {(row["who"], row["shop"]) for row in first.to_pylist()}
         for row in self.joined:
             if None not in (row["who"], row["event_time"]):
                 expected = self.spent_by_loops(self.orders, row["who"], row["event_time"])
                 assert (row["spent__orders"], row["spent__paid"] or 0) == expected
         assert len({row["prediction"] for row in self.predicted}) > 3
+
+    def is_first(self, row: Row) -> bool:
+        """Whether the row's entities are in the first split of a training set."""
+        return (row["who"], row["shop"]) in self._first
 
     @staticmethod
     def spent_by_loops(orders: Sequence[Row], who: str, at: datetime) -> tuple[int, float]:
@@ -223,7 +230,9 @@ def write_join(world: World, random: Random) -> Call:
 
     def check() -> None:
         if kind == "set":
-            table = world.store.create_set(case.rows, "inputs", **case.options).table()
+            made = world.store.create_set(case.rows, "inputs", shares=SHARES, **case.options)
+            table, first = made.table(), made.table("first")
+            _check_columns(first, [row for row in expected if world.is_first(row)], FEATURES)
         else:
             world.store.write_join(case.rows, "inputs", world.folder / "a.parquet", **case.options)
             table = pq.read_table(world.folder / "a.parquet")

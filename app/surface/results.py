@@ -43,10 +43,12 @@ class Listing(list[dict[str, Any]]):
     """Rows of data, which pandas, Polars and DuckDB read as a table."""
 
     def to_arrow(self) -> pa.Table:
-        """The rows as an Arrow table; nested data stays nested."""
+        """The rows as an Arrow table. Nested data stays nested, or is text if its types differ."""
         import pyarrow as pa
 
-        return pa.Table.from_pylist(plain(self))
+        from tondo.features.frames.frame import read_frame
+
+        return pa.table({column.name: column.values for column in read_frame(plain(self)).columns})
 
     def to_pandas(self) -> Any:
         """The rows as a pandas frame."""

@@ -65,8 +65,13 @@ def spine_column(spine: pa.Table, name: str, dtype: DType) -> pa.Array:
     try:
         return as_dtype(column, dtype)
     except BadInput as error:
+        is_missing = column.is_null(nan_is_null=True).to_numpy()
+        if is_missing.all():  # the type of a column without values means nothing
+            return pa.nulls(spine.num_rows, to_arrow(dtype))
+        example = f"{column[int(is_missing.argmin())].as_py()!r:.80}"
         raise BadInput(
-            f"the spine's column {name!r}: {error.what}", error.hint or f"Cast it to {dtype}."
+            f"the spine's column {name!r}: {error.what} (its first value is {example})",
+            error.hint or f"Cast it to {dtype}.",
         ) from None
 
 

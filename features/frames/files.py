@@ -43,7 +43,9 @@ def write_frame(frame: Frame, folder: Path) -> Path:
     if not (frame.columns or frame.rows):
         json.write_text("[]")
         return json
-    pq.write_table(stored_table(frame), parquet)
+    table = stored_table(frame)
+    # Parquet needs a column to count the rows; the reader then names those that are missing.
+    pq.write_table(table if table.num_columns else pa.table({"": pa.nulls(frame.rows)}), parquet)
     return parquet
 
 

@@ -149,8 +149,6 @@ def _of_columns(columns: Sequence[tuple[Any, Any]], rows: int) -> Frame:
     names = [_name_of(label) for label, _ in columns]
     for twice in sorted(doubled(names)):
         raise BadInput(f"there are two columns {twice!r}", "Rename or drop one of them.")
-    if rows and not columns:
-        raise BadInput("the rows have no columns", "Add the keys and the time of each row.")
     pairs = zip(names, columns, strict=True)
     return Frame([read_column(name, values) for name, (_, values) in pairs], rows)
 
@@ -225,7 +223,10 @@ def _mappings(rows: Iterable[Any]) -> list[Mapping[Any, Any]]:
     mappings = []
     for row in rows:
         if (mapping := _mapping(row)) is None:
-            raise BadInput(f"{row!r:.80} is not a row", _ROW_FORM)
+            shown = repr(row)
+            if len(shown) > 80 or "\n" in shown:
+                shown = f"a value of type {type(row).__name__}"
+            raise BadInput(f"{shown} is not a row", _ROW_FORM)
         mappings.append(mapping)
     return mappings
 

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.dtypes import DType, to_arrow
 from tondo.features.errors import BadInput
@@ -68,30 +69,29 @@ def _has_rows(rows: WholeFiles) -> bool:
 def _with_types(
     tables: Iterable[pa.Table], types: Mapping[str, DType], file: str
 ) -> Iterator[pa.Table]:
-    """The tables with the declared types in columns that hold the same values in another type."""
+    """The tables with the declared types in columns that have another kind of number."""
     first_row = 1
     for table in tables:
         typed = table
         for name, dtype in types.items():
-            values = _in_type(Column(file, name, first_row), table[name], dtype)
-            if values.type != table[name].type:
+            if (kind_of(table[name].type), dtype) in _CONVERTED:
+                column = Column(file, name, first_row)
+                _check_exact(column, table[name])
+                values = cast_column(column, table[name], dtype)
                 typed = typed.set_column(table.column_names.index(name), name, values)
         first_row += table.num_rows
         yield typed
 
 
-def _in_type(column: Column, values: pa.ChunkedArray, dtype: DType) -> pa.ChunkedArray:
-    kind = kind_of(values.type.value_type if pa.types.is_dictionary(values.type) else values.type)
-    if "<" in dtype or kind in ("null", "text" if dtype == "str" else dtype):
-        return values
-    if (kind, dtype) in _CONVERTED:
-        return cast_column(column, values, dtype)
-    is_missing = values.is_null(nan_is_null=True).to_numpy()
-    if is_missing.all():  # the type of a column without values means nothing
-        return pa.nulls(len(values), to_arrow(dtype))
-    row = int(is_missing.argmin())
-    hint = f"Cast the column to {dtype}, the type in the definitions."
-    raise column.bad_value(row, values[row].as_py(), f"is not {dtype}", hint)
+def _check_exact(column: Column, values: pa.ChunkedArray) -> None:
+    """Raises BadInput for a float that is so large that it may be another integer, rounded."""
+    if pa.types.is_floating(values.type):
+        limit = 2.0 ** {16: 11, 32: 24, 64: 53}[values.type.bit_width]
+        numbers = values.cast(pa.float64())
+        if (row := pc.index(pc.greater_equal(pc.abs(numbers), limit), True).as_py()) >= 0:
+            why = f"is not an exact integer in a float of {values.type.bit_width} bits"
+            hint = "Read the column as integers from the start, in pandas with dtype='Int64'."
+            raise column.bad_value(row, numbers[row].as_py(), why, hint)
 
 
 def _repartitioned(tables: Iterable[pa.Table]) -> Iterator[pa.Table]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
@@ -54,7 +55,7 @@ def entity_splits(
 def rows_of(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
     """The rows of a split, in their order; rows without a key or a time belong to none."""
     if isinstance(split, EntitySplit):
-        keys = rows.select(split.columns)
+        keys = _hashable(rows.select(split.columns))
         has_key = np.ones(rows.num_rows, dtype=bool)
         for column in keys.columns:
             has_key &= column.is_valid().to_numpy()
@@ -71,6 +72,35 @@ def rows_of(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
     if end is not None:
         chosen = pc.and_(chosen, pc.less(times, end))
     return rows.filter(chosen)
+
+
+def with_plain_keys(rows: pa.Table, splits: Iterable[Split]) -> pa.Table:
+    """The rows with the text keys of splits as Arrow's ``string``, whichever library made them."""
+    keys = {name for split in splits if isinstance(split, EntitySplit) for name in split.columns}
+    for place, field in enumerate(rows.schema):
+        if field.name in keys and _is_other_text(field.type):
+            rows = rows.set_column(place, field.name, rows.column(place).cast(pa.string()))
+    return rows
+
+
+def _is_other_text(kind: pa.DataType) -> bool:
+    text = kind.value_type if pa.types.is_dictionary(kind) else kind
+    return kind != pa.string() and text in (pa.string(), pa.large_string(), pa.string_view())
+
+
+def _hashable(keys: pa.Table) -> pa.Table:
+    """The keys of a set that an earlier release made without ``with_plain_keys``.
+
+    Text of digits was hashed as numbers there. That stays, so that no entity changes its split.
+    """
+    for place, field in enumerate(keys.schema):
+        if _is_other_text(field.type):
+            try:
+                values = keys.column(place).cast(pa.int64())
+            except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+                values = keys.column(place).cast(pa.string())
+            keys = keys.set_column(place, field.name, values)
+    return keys
 
 
 def split_data(split: Split) -> Any:

@@ -312,7 +312,7 @@ MISTAKES = {
     "no such service": Mistake("no feature service 'advise'", "advice", refs="advise"),
     "no reference": Mistake("not a feature reference", "view:feature", refs="habits:,x"),
     "key of another type": Mistake("'shop'", "never cast", change="shop", value=["0"]),
-    "float key": Mistake("'shop'", "never cast", change="shop", value=[0.0]),
+    "float key": Mistake("'shop'", "whole number", change="shop", value=[0.5]),
     "number for text": Mistake("'user'", "never cast", change="user", value=[7]),
     "naive time": Mistake(
         "without a time zone", "UTC", change="asked_at", value=[NAIVE]

@@ -47,7 +47,6 @@ def test_rows_keep_all_columns_and_values(rows: Any, columns: dict[str, list[Any
         ({"a": [1, 2], "b": [1]}, "column 'b' has 1 values, but 'a' has 2"),
         ({"a": "xy", "b": [1, 2]}, "'a' is a single value"),
         ([("a", 1)], "('a', 1) is not a row"),
-        (pd.DataFrame(index=range(2)), "no columns"),
         (pl.LazyFrame({"a": [1]}).select("b"), "rows of type LazyFrame"),
         (pd.DataFrame([[1, 2]], columns=["a", "a"]), "two columns 'a'"),
         (5, "rows of type int"),

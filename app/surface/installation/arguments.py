@@ -52,8 +52,15 @@ def json_row(name: str, row: Any) -> dict[str, Any]:
     """Keys or request fields as JSON values, from a mapping, a series or a table of one row."""
     from tondo.features.frames.frame import read_row
 
+    if isinstance(row, Mapping):  # an array or a series with one element stands for that
+        row = {key: value.item() if _is_single(value) else value for key, value in row.items()}
     values = {} if row is None else read_row(name, row)
     return {key: _whole(_json_value(f"{name}[{key!r}]", value)) for key, value in values.items()}
+
+
+def _is_single(value: Any) -> bool:
+    is_time = getattr(getattr(value, "dtype", None), "kind", "") in ("m", "M")
+    return hasattr(value, "item") and getattr(value, "shape", ()) == (1,) and not is_time
 
 
 def _whole(value: Any) -> Any:

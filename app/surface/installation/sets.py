@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
 from tondo.app import operations
+from tondo.app.errors import BadInput
 from tondo.app.surface.installation.arguments import (
     Moment,
     time_text,
@@ -39,6 +40,11 @@ class Sets(Features):
 
         ``splits`` maps names to periods ``(from, until)``, ``shares`` to percentages of entities.
         """
+        if splits is not None and not (
+            isinstance(splits, Mapping) and all(map(_is_period, splits.values()))
+        ):
+            hint = "Write splits={'train': (None, moment), 'test': (moment, None)}."
+            raise BadInput(f"splits={splits!r} does not map names to periods", hint)
         periods = {
             name: f"{time_text(start) or ''}..{time_text(end) or ''}"
             for name, (start, end) in (splits or {}).items()
@@ -54,3 +60,7 @@ class Sets(Features):
         The ``answer`` is ``bit-equal``, ``erased``, ``gone`` or ``different``.
         """
         return Result(self._work(operations.data.rebuild_set, "rebuild", out=out, id=id))
+
+
+def _is_period(period: object) -> bool:
+    return isinstance(period, Collection) and not isinstance(period, str) and len(period) == 2

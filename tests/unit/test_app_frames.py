@@ -1,0 +1,97 @@
+"""Cases of frames in the Python API that a wrong conversion would get silently wrong."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+import pytest
+
+import tondo
+from tondo.app.surface.results import Listing
+from tondo.features import BadInput
+from tondo.features.offline.splits import EntitySplit, rows_of
+
+DEFINITIONS = """
+import tondo.features as f
+sales = f.Source("sales", table="lake.sales", event_time="at")
+by_shop = f.FeatureView("by_shop", f.Entity("shop", key="shop", type=int), sales, {"n": f.count()})
+by_code = f.FeatureView("by_code", f.Entity("code", key="code"), sales, {"n": f.count()})
+"""
+SOLD, LATER = pd.Timestamp("2025-05-01", tz="UTC"), pd.Timestamp("2025-06-01", tz="UTC")
+
+
+@pytest.fixture(scope="module")
+def store(tmp_path_factory: pytest.TempPathFactory) -> tondo.Store:
+    """An installation with two sales of shop 1."""
+    folder: Path = tmp_path_factory.mktemp("sales")
+    (folder / "definitions.py").write_text(DEFINITIONS)
+    made = tondo.open(folder / "home")
+    made.apply(folder / "definitions.py")
+    report = made.ingest(
+        "sales", {"shop": [1, 1], "code": ["7", "8"], "at": [SOLD] * 2, "x": [1, "a"]}
+    )
+    assert "row 2: 'a'" in report["leftOut"]["x"]
+    return made
+
+
+def test_no_rows_give_an_empty_table(store: tondo.Store) -> None:
+    """It has the keys, the time and the features."""
+    assert store.join([], "by_shop:n").to_pydict() == {
+        "shop": [],
+        "event_time": [],
+        "by_shop__n": [],
+    }
+
+
+def test_features_line_up_with_a_filtered_frame(store: tondo.Store) -> None:
+    """pandas assigns by index, so a result that counted from 0 would swap these rows."""
+    rows = pd.DataFrame({"shop": [1, 2], "event_time": LATER}, index=[1, 0])
+    rows["id"] = pd.array([2**60 + 1, None], "Int64")
+    joined = store.join(rows, "by_shop:n").to_pandas()
+    assert rows.assign(n=joined["by_shop__n"])["n"].tolist() == [2, 0]
+    assert joined["id"].equals(rows["id"])
+
+
+def test_a_key_in_the_index_stays_a_column(store: tondo.Store) -> None:
+    """Consecutive integers make a RangeIndex, which Arrow would not store."""
+    rows = pd.DataFrame({"event_time": LATER}, index=pd.RangeIndex(1, 3, name="shop"))
+    joined = store.join(rows, "by_shop:n").to_pandas()
+    assert joined.groupby("shop")["by_shop__n"].sum().to_dict() == {1: 2, 2: 0}
+    assert joined.index.tolist() == [1, 2]
+
+
+@pytest.mark.parametrize("key", [np.float32(2**24 + 1), np.float64(2**53 + 1), 1.5])
+def test_a_float_that_may_be_another_key_is_refused(store: tondo.Store, key: Any) -> None:
+    """Large integers were rounded when they became floats."""
+    with pytest.raises(BadInput, match="column 'shop', row 1"):
+        store.join(pd.DataFrame({"shop": np.array([key]), "event_time": LATER}), "by_shop:n")
+
+
+def test_a_local_time_among_others_is_not_taken_for_utc(store: tondo.Store) -> None:
+    """The hint names an argument, not an option of the command line."""
+    rows = {"shop": [1, 1], "event_time": [LATER, pd.Timestamp("2025-05-01 01:00")]}
+    with pytest.raises(BadInput, match=r"(?s)row 2: .* has no time zone.*times=\"UTC\""):
+        store.join(rows, "by_shop:n")
+    assert store.join(rows, "by_shop:n", times="Europe/Berlin")["by_shop__n"].to_pylist() == [2, 0]
+
+
+def test_splits_do_not_depend_on_the_type_of_text(store: tondo.Store) -> None:
+    """Keys of digits from pandas were hashed as numbers; sets made that way keep their splits."""
+    codes = [str(number) for number in range(40)]
+    rows = pd.DataFrame({"code": codes, "event_time": LATER})
+    forms = (rows, rows.astype({"code": "category"}), rows.to_dict("records"))
+    sets = [store.create_set(form, "by_code:n", shares={"a": 50}) for form in forms]
+    assert len({tuple(each.table("a")["code"].to_pylist()) for each in sets}) == 1
+    half, old = EntitySplit(("code",), 0, 500), pa.array(codes, pa.large_string())
+    as_numbers = rows_of(pa.table({"code": range(40)}), "", half)["code"].cast(old.type)
+    assert rows_of(pa.table({"code": old}), "", half)["code"] == as_numbers
+
+
+def test_a_listing_with_uneven_rows_is_a_table() -> None:
+    """Columns that only later rows have are kept."""
+    listing = Listing([{"spec": {"a": "x"}}, {"spec": {"a": {"b": 1}}, "more": 1}])
+    assert listing.to_arrow()["more"].to_pylist() == [None, 1]
