@@ -158,18 +158,25 @@ class Models(Calls):
         trust: Iterable[str] = (),
         promote: bool = False,
         fill: str = "",
+        positive_class: str | int = "",
+        classes: Iterable[str | int] = (),
     ) -> Result:
         """Registers a model file from elsewhere, evaluated on the family's own test rows.
 
         It is only compared with the champion if it has not learned from these: ``learned_until`` is
         when the newest row happened that it learned from. ``fill`` is what an ONNX model reads in
-        place of missing values.
+        place of missing values. If names do not decide, ``positive_class`` is the model's class
+        whose probability the family returns, and ``classes`` are the family's in the model's order.
 
         A file of ``export_model`` is registered as it is, if it was signed with one of the keys in
         ``trust`` or in the settings.
         """
         request: dict[str, Any] = {"promote": promote, "fill": fill, "trust": [*trust]}
         request["learnedUntil"] = time_text(learned_until)
+        if positive_class != "":  # servers of earlier releases refuse these fields
+            request["positiveClass"] = str(positive_class)
+        if names := [str(name) for name in classes]:
+            request["classes"] = names
         work = operations.models.import_model
         with model_file(file) as path:
             title, files = f"import {path.name}", {"file": path, "code": project}
