@@ -28,6 +28,7 @@ from tondo.app.projects.sending import packed
 from tondo.app.surface.arrow_tables import files_in
 from tondo.app.surface.connection import Connection
 from tondo.app.surface.installation import Installation
+from tondo.app.surface.installation.calls import with_warnings
 from tondo.app.surface.progress import Advance, no_progress, progress
 from tondo.app.surface.results import Result
 from tondo.features.offline.outputs import check_output
@@ -49,6 +50,7 @@ class RemoteChange:
     remote: Remote
     wanted: dict[str, Any]
     planned: dict[str, Any]
+    left_out: Sequence[str] = ()
 
     @property
     def is_empty(self) -> bool:
@@ -59,7 +61,8 @@ class RemoteChange:
         """Applies it, unless others changed the same resources since it was planned."""
         position = self.planned["position"] if planned_at is None else planned_at
         about = {"plannedAt": position, "reason": reason}
-        return Result(self.remote.ask("POST", "/apply", {**self.wanted, **about}))
+        done = self.remote.ask("POST", "/apply", {**self.wanted, **about})
+        return with_warnings(done, self.left_out)
 
 
 class Remote(Installation):
@@ -137,8 +140,9 @@ class Remote(Installation):
 
     def change(self, *paths: str | Path) -> RemoteChange:
         """Plans to apply project directories or files."""
-        wanted = self._load(paths)
-        return RemoteChange(self, wanted, self.ask("POST", "/plan", wanted))
+        wanted, left_out = self._load_with_warnings(paths)
+        planned = with_warnings(self.ask("POST", "/plan", wanted), left_out)
+        return RemoteChange(self, wanted, planned, left_out)
 
     def apply(self, *paths: str | Path, reason: str = "") -> Result:
         """Applies definitions and resources from project directories or files."""

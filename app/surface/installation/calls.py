@@ -19,6 +19,11 @@ if TYPE_CHECKING:
     from tondo.features.definitions import FeatureView
 
 
+def with_warnings(plan: Mapping[str, Any], warnings: Sequence[str]) -> Result:
+    """A plan, or its outcome, with the warnings that only the client knows."""
+    return Result({**plan, "warnings": [*plan["warnings"], *warnings]})
+
+
 class Calls(ABC):
     """Runs operations, here or elsewhere. The public methods of subclasses raise TondoErrors."""
 
@@ -82,12 +87,14 @@ class Calls(ABC):
 
     def _load(self, paths: Sequence[str | Path]) -> dict[str, Any]:
         """The resources in projects as data, and the projects that were loaded whole."""
+        return self._load_with_warnings(paths)[0]
+
+    def _load_with_warnings(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
+        """The same, and warnings about what the files define but is not applied."""
         from tondo.app.control.documents import document_of
         from tondo.app.control.resources import Stored
-        from tondo.app.projects.loading import load_path, unique
+        from tondo.app.projects.loading import load_paths
 
-        views = self._known_views()
-        loaded = [load_path(Path(path), views) for path in paths]
-        resources = unique(resource for each in loaded for resource in each.resources)
+        resources, whole, warnings = load_paths([*map(Path, paths)], self._known_views())
         documents = [document_of(Stored(each, 0, 0, 0, 0)) for each in resources]
-        return {"resources": documents, "whole": [each.project for each in loaded if each.whole]}
+        return {"resources": documents, "whole": whole}, warnings

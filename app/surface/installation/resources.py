@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app import operations
-from tondo.app.surface.installation.calls import Calls
+from tondo.app.surface.installation.calls import Calls, with_warnings
 from tondo.app.surface.output import note
 from tondo.app.surface.results import Listing, Result, has_notes
 
@@ -34,11 +34,13 @@ class Resources(Calls):
 
     def plan(self, *paths: str | Path) -> Result:
         """What applying project directories or files would change."""
-        return Result(self._do(operations.resources.plan, wanted=self._load(paths)))
+        wanted, warnings = self._load_with_warnings(paths)
+        return with_warnings(self._do(operations.resources.plan, wanted=wanted), warnings)
 
     def diff(self, *paths: str | Path) -> Result:
         """What applying them would change, field by field."""
-        return Result(self._do(operations.resources.diff, wanted=self._load(paths)))
+        wanted, warnings = self._load_with_warnings(paths)
+        return with_warnings(self._do(operations.resources.diff, wanted=wanted), warnings)
 
     def undo(
         self,
