@@ -10,8 +10,10 @@ from typing import Any, TypedDict
 from uuid import UUID
 
 from tondo.app.errors import BadInput
+from tondo.app.times import check_microseconds
 from tondo.app.times import written as written_time
-from tondo.features.durations import MILLISECOND
+from tondo.features.checks import lacks_unit
+from tondo.features.durations import MILLISECOND, is_duration
 from tondo.features.language.expressions import micros
 
 Moment = datetime | str | int
@@ -109,7 +111,7 @@ def time_text(moment: Moment | None) -> str | None:
     if not isinstance(value, datetime | int):
         hint = "Use a datetime with its time zone, or text such as 2025-03-01T00:00:00Z."
         raise BadInput(f"{moment!r} is not a time", hint)
-    return written_time(value if isinstance(value, int) else micros(value))
+    return written_time(check_microseconds(value) if isinstance(value, int) else micros(value))
 
 
 def length_text(length: Length | None) -> str | None:
@@ -119,9 +121,11 @@ def length_text(length: Length | None) -> str | None:
     from tondo.features.frames.values import python_value
 
     value = python_value(length)
-    if not isinstance(value, timedelta | int):
+    if not (isinstance(value, timedelta | int) or is_duration(value)):
         raise BadInput(f"{length!r} is not a length of time", "Use a timedelta, or text like 7d.")
-    exact = int(value) if isinstance(value, int) else value // timedelta(microseconds=1)
+    if isinstance(value, int) and not is_duration(value) and lacks_unit(value):
+        raise BadInput(f"the length {value} has no unit", f"Write '{value}s', or use min, h or d.")
+    exact = value // timedelta(microseconds=1) if isinstance(value, timedelta) else round(value)
     if exact % MILLISECOND:
         raise BadInput(f"{exact} µs is not a whole number of milliseconds", "Round it.")
     return f"{exact // MILLISECOND}ms"
