@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from tondo.features.checks import checked_duration, set_fields
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import Expr, col, micros
@@ -152,7 +153,11 @@ class Resources:
     time_limit: int = 0
 
     def __post_init__(self) -> None:
-        if min(self.cpus, self.gpus, self.memory, self.time_limit) < 0:
+        if self.time_limit:
+            set_fields(
+                self, time_limit=checked_duration("Resources", "time_limit", self.time_limit)
+            )
+        if min(self.cpus, self.gpus, self.memory) < 0:
             raise DefinitionError("resources cannot be negative", "Leave out what is not needed.")
         least, most = self.workers if isinstance(self.workers, tuple) else (self.workers,) * 2
         if not 0 <= least <= most:

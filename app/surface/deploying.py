@@ -53,7 +53,8 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
         stale += installation.offline_views(version["service"])
     for view in dict.fromkeys(stale):
         say(f"tondo features materialize {view}")
-        installation.materialize(view)
+        for remark in installation.materialize(view).get("remarks", ()):
+            say(remark)
     for name in names["Deployment"]:
         look = partial(installation.resource, "Deployment", name)
         wait_for(look, STEADY, _STEADY_SECONDS, *_IN_STAGES)

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from tondo.features.checks import checked_duration
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND
 from tondo.features.errors import BadInput
 from tondo.features.project_folders import import_folders
@@ -54,12 +55,12 @@ def custom_model(
     code = {file.relative_to(project).as_posix(): file for file in _code_in(own, project)}
     loaded, packed = ({}, None) if files is None else pack(Path(files), project)
     about = {
-        "batch_time": batch_time,
+        "batch_time": checked_duration("custom_model", "batch_time", batch_time, least=0),
         "class": f"{Path(source).stem}:{kind.__qualname__}",
         "memory": memory,
         "paths": list(dict.fromkeys(p.relative_to(project).as_posix() for p in (own, project))),
         "requirements": list(requirements),
-        "time_limit": time_limit,
+        "time_limit": checked_duration("custom_model", "time_limit", time_limit),
     }
     return replace(packed_code(about, dataset, code, loaded), files=packed)
 
