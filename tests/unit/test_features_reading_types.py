@@ -200,7 +200,7 @@ def test_numbers_in_text(text: str, decimal: str | None, expected: float | None)
         ("20,5", "float", None, "--decimal ,"),
         ("20,5", "float", ".", "--decimal ,"),
         ("20.5", "float", ",", "--decimal ."),
-        ("$5", "float", ".", "with a point"),
+        ("$5", "float", ".", "units="),
         ("12,34,567", "float", ".", "with a point"),
         ("5.5", "int", ".", "whole number"),
         ("perhaps", "bool", None, "true or false"),
