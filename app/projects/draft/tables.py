@@ -27,6 +27,8 @@ from tondo.features.reading.table import TypedRows
 
 SERIES = "series"
 """The key column of a table that has only one series."""
+_MOST_BYTES = 1 << 30
+"""Reading stops at this size in memory. Links, sums and split dates need all rows to be exact."""
 
 
 @dataclass(frozen=True)
@@ -86,6 +88,12 @@ class Table:
     def rows(self) -> int:
         """The number of rows that were read."""
         return max((len(column.values) for column in self.columns.values()), default=0)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all rows were read, and not only the first of a very large table."""
+        size = sum(column.values.nbytes for column in self.columns.values())
+        return self.rows < MOST_ROWS or size < 0.9 * _MOST_BYTES
 
     def schema(self) -> dict[str, DType]:
         """The columns with their types."""
@@ -224,10 +232,10 @@ def _why_not(findings: Mapping[str, Finding]) -> str:
 def _first_rows(
     files: Sequence[DataFile], types: Mapping[str, DType], format: Format, remarks: Remarks
 ) -> Iterator[pa.Table]:
-    count = 0
+    count = size = 0
     for file in files:
         for piece in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
             yield piece
-            count += piece.num_rows
-            if count >= MOST_ROWS:
+            count, size = count + piece.num_rows, size + piece.nbytes
+            if count >= MOST_ROWS and size >= _MOST_BYTES:
                 return
