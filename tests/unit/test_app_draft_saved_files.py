@@ -295,7 +295,7 @@ def test_the_project_ingests_its_files_as_they_were_drafted(tmp_path: Path) -> N
     draft(tmp_path / "trips", tmp_path / "export")
     store = open_store(tmp_path / "home")
     store.apply(tmp_path / "trips")
-    report = store.ingest("trips.bookings", tmp_path / "trips" / "data" / "bookings")
+    report = store.ingest("bookings", tmp_path / "trips" / "data" / "bookings")
     assert (report["rows"], report["malformed"]) == (240, 0)
     assert "left out row 81 with totals" in " ".join(report["remarks"])
 

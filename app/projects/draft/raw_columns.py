@@ -20,8 +20,11 @@ from tondo.features.reading.names import is_index, plain
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.table import open_file, pieces_of
 
-MOST_ROWS = 500_000
-"""The rows of a table that are looked at; its other rows are loaded all the same."""
+MOST_ROWS, MOST_BYTES = 500_000, 1 << 30
+"""Reading stops when a table has both this many rows and this size in memory.
+
+Links, sums and split dates need all rows to be exact. The other rows are loaded all the same.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +56,15 @@ class RawColumn:
     has_numbers: bool = False
     problem: str = ""
 
+    @property
+    def nbytes(self) -> int:
+        """The size of its values in memory."""
+        return sum(part.texts.nbytes for part in self.parts) + sum(a.nbytes for a in self.typed)
+
     def texts(self) -> pa.Array:
         """All text values."""
-        return pa.concat_arrays([part.texts for part in self.parts])
+        texts = [part.texts for part in self.parts]
+        return texts[0] if len(texts) == 1 else pa.concat_arrays(texts)
 
     def place_of(self, text: str) -> str:
         """The file and row in which a text first occurs."""
@@ -92,14 +101,14 @@ class RawColumn:
 def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
     """The columns of all files, with the values of the first rows. Raises BadInput."""
     columns: dict[str, RawColumn] = {}
-    rows = 0
+    rows, is_full = 0, False
     for file in files:
         reader = open_file(file, format, {})
         headers = dict(_headers(reader.names, file, columns))
         for name in file.folders:
             if name not in headers:
                 columns.setdefault(name, RawColumn(name, name)).files.append(file)
-        if rows >= MOST_ROWS or not headers:
+        if is_full or not headers:
             continue
         for piece in pieces_of(reader, list(headers.values())):
             for name, header in headers.items():
@@ -107,7 +116,8 @@ def raw_columns(files: Sequence[DataFile], format: Format) -> list[RawColumn]:
             for name in file.folders.keys() - headers.keys():
                 columns[name].add(file, piece, [file.folders[name]] * piece.rows)
             rows += piece.rows
-            if rows >= MOST_ROWS:
+            is_full = rows >= MOST_ROWS and sum(c.nbytes for c in columns.values()) >= MOST_BYTES
+            if is_full:
                 break
     return list(columns.values())
 

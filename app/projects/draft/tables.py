@@ -17,7 +17,7 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.draft.column_names import may_name
 from tondo.app.projects.draft.column_types import IsNamed, table_types
 from tondo.app.projects.draft.findings import NO_VALUES, Finding
-from tondo.app.projects.draft.raw_columns import MOST_ROWS, RawColumn, raw_columns
+from tondo.app.projects.draft.raw_columns import MOST_BYTES, MOST_ROWS, RawColumn, raw_columns
 from tondo.app.projects.draft.table_files import TableFiles, table_files
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn, Remarks, Unclear
@@ -27,8 +27,6 @@ from tondo.features.reading.table import TypedRows
 
 SERIES = "series"
 """The key column of a table that has only one series."""
-_MOST_BYTES = 1 << 30
-"""Reading stops at this size in memory. Links, sums and split dates need all rows to be exact."""
 
 
 @dataclass(frozen=True)
@@ -93,7 +91,7 @@ class Table:
     def is_complete(self) -> bool:
         """Whether all rows were read, and not only the first of a very large table."""
         size = sum(column.values.nbytes for column in self.columns.values())
-        return self.rows < MOST_ROWS or size < 0.9 * _MOST_BYTES
+        return self.rows < MOST_ROWS or size < 0.9 * MOST_BYTES
 
     def schema(self) -> dict[str, DType]:
         """The columns with their types."""
@@ -154,6 +152,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     findings, notes = inferred.findings, inferred.notes
     optional = []
     for raw in raws:
+        raw.parts, raw.typed = [], []  # frees memory for the typed rows
         if findings[raw.name].dtype and (lacking := _files_without(raw, files)):
             if 2 * len(lacking) > len(files) and not (is_time(raw) or is_outcome(raw)):
                 why = f"only {len(raw.files)} of the {len(files)} files have it"
@@ -237,5 +236,5 @@ def _first_rows(
         for piece in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
             yield piece
             count, size = count + piece.num_rows, size + piece.nbytes
-            if count >= MOST_ROWS and size >= _MOST_BYTES:
+            if count >= MOST_ROWS and size >= MOST_BYTES:
                 return
