@@ -17,7 +17,8 @@ Data = dict[str, Any]
 def with_history_notes(platform: Platform, resources: Sequence[Resource], planned: Data) -> Data:
     """The plan with consequences for views that read empty columns or contradictory facts."""
     views = {each.name: each for each in resources if each.kind == "FeatureView"}
-    changes, tables = [], None
+    changes: list[Data] = []
+    tables: set[str] | None = None
     for change in planned["changes"]:
         notes: list[str] = []
         if change["kind"] == "FeatureView" and change["action"] in (CREATE, MEANING):

@@ -147,7 +147,7 @@ def find_model(family: str, directories: Iterable[Path]) -> Path:
 def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
     files = sorted(path for path in directory.iterdir() if path.suffix.lower() in YAML)
     resources = [resource for file in files for resource in _read_yaml(file)]
-    modules = {}
+    modules: dict[Path, ModuleType] = {}
     if file := _find(directory, DEFINITIONS_FILE):
         modules[file] = _run(file)
         resources += _definitions(file, modules[file], earlier)

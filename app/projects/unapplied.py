@@ -90,8 +90,9 @@ def in_file(file: Path) -> Iterator[Unapplied]:
 
 
 def overwritten(file: Path) -> Iterator[str]:
-    """Warnings for definitions that a later one with the same name replaces in its variable."""
+    """Warnings for definitions and entries of dicts that a later one with their name replaces."""
     tree = _parsed(file)
+    yield from _repeated_keys(file, tree)
     kinds = _constructors(tree)
     earlier: dict[tuple[str, str, str], ast.Call] = {}
     for statement in tree.body:
@@ -107,6 +108,20 @@ def overwritten(file: Path) -> Iterator[str]:
                     f"{file}:{other.lineno}: {kind}/{name} is defined again in line {call.lineno}, "
                     "and only that one is applied. Remove or rename one of them."
                 )
+
+
+def _repeated_keys(file: Path, tree: ast.Module) -> Iterator[str]:
+    """Python keeps only the last of two features, columns or rules with one name."""
+    for node in (each for each in ast.walk(tree) if isinstance(each, ast.Dict)):
+        earlier: dict[object, ast.expr] = {}
+        for key, value in zip(node.keys, node.values, strict=True):
+            if isinstance(key, ast.Constant):
+                other, earlier[key.value] = earlier.get(key.value, value), value
+                if ast.dump(other) != ast.dump(value):
+                    yield (
+                        f"{file}:{other.lineno}: the key {key.value!r} is defined again in line "
+                        f"{key.lineno}, and only that one is used. Remove or rename one of them."
+                    )
 
 
 def _import(file: Path, directory: Path) -> str:

@@ -164,7 +164,7 @@ class _Table:
     def _id_ranges(self) -> dict[str, tuple[Any, Any]]:
         """The lower and upper bounds of each id column, by file."""
         lake: Any = self.lake
-        ranges = {}
+        ranges: dict[str, tuple[Any, Any]] = {}
         for name in self.source.id_columns if self.files else ():
             dtype = self.source.columns[name]
             if dtype != "bool":

@@ -11,12 +11,12 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.fact_rows import fact_id
-from tondo.features.algebra.view import in_time, late, typed_columns
+from tondo.features.algebra.view import counting, in_time, late, typed_columns
 from tondo.features.definitions import FeatureView
 from tondo.features.durations import duration
 from tondo.features.facts import HELD_SINCE
 from tondo.features.offline.events import grouped
-from tondo.features.offline.known_rows import Numbers, NumberSet, complete, row_digests
+from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete, row_digests
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.sources import Source
 
@@ -67,16 +67,44 @@ def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterat
         if {*keys} <= source.columns.keys():
             count = sum(int((~complete(rows, keys)).sum()) for rows in read(keys))
             if count:
-                yield f"{rows_text(count)} without {' or '.join(keys)} belong to no entity"
+                yield f"features do not count {rows_text(count)} without {' or '.join(keys)}"
     if source.id_columns:
-        counting = partial(_in_time, read, source, times)
+        timely = partial(_in_time, read, source, times)
         yield from conflict_remark(
-            conflicts_in(counting, source, source.id_columns),
+            conflicts_in(timely, source, source.id_columns),
             source.id_columns,
             "the first to become available counts, and of equal times the one with the smallest "
             "values. To choose another, load the corrected rows with --replace",
         )
     yield from review_facts(read, source, views)
+    yield from dict.fromkeys(text for view in views for text in _ties(read, source, view))
+
+
+def _ties(read: Reader, source: Source, view: FeatureView) -> Iterator[str]:
+    """A remark if first() or last() of several columns have to choose between simultaneous rows.
+
+    Each then takes its own extreme value, so that together they may describe no single row.
+    """
+    ends = (each for each in view.aggregations.values() if each.kind in ("first", "last"))
+    columns = {name for each in ends if not each.k and not each.group for name in each.columns()}
+    order = (source.event_time, source.available_at, *filter(None, [source.sequence]))
+    names = [*dict.fromkeys((*view.entity.keys, *order))]
+    compared = [name for name in source.given_columns if name in columns and name not in names]
+    if source.has_facts or len(compared) < 2 or not {*names} <= source.columns.keys():
+        return
+    read_too = [*dict.fromkeys([*source.id_columns, *order])]
+
+    def counted(columns: Sequence[str]) -> Iterator[pa.Table]:
+        return (counting(rows, source) for rows in read([*dict.fromkeys([*columns, *read_too])]))
+
+    tied = conflicts_in(counted, source, names, compared)
+    if len(tied.columns) > 1:
+        yield (
+            f"rows with the same {', '.join(view.entity.keys)} and {source.event_time} differ in "
+            f"{', '.join(tied.columns[:_SHOWN])}, so first() and last() in {view.name} may take "
+            "their values from different rows. Name a column that orders them: sequence= in the "
+            "source"
+        )
 
 
 def review_facts(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
@@ -113,8 +141,10 @@ def rows_text(count: int) -> str:
     return f"{count:,} row{'s' * (count != 1)}"
 
 
-def conflicts_in(read: Reader, source: Source, names: Sequence[str]) -> Conflicts:
-    """Finds rows that agree in the columns ``names`` but not in all others.
+def conflicts_in(
+    read: Reader, source: Source, names: Sequence[str], compared: Sequence[str] = ()
+) -> Conflicts:
+    """Finds rows that agree in the columns ``names`` but not in the ``compared``, by default all.
 
     The other columns are only read if ids repeat. Rows with a null in their id are not compared.
     """
@@ -126,7 +156,7 @@ def conflicts_in(read: Reader, source: Source, names: Sequence[str]) -> Conflict
         has_repeats |= bool(len(again))
     if not has_repeats:
         return Conflicts()
-    others = [name for name in source.given_columns if name not in names]
+    others = compared or [name for name in source.given_columns if name not in names]
     seen, differing, count = NumberSet(), NumberSet(), 0
     values, columns = {name: NumberSet() for name in others}, set[str]()
     for rows in read([*names, *others]):
@@ -145,7 +175,7 @@ def _digests(rows: pa.Table, source: Source, names: Sequence[str]) -> Numbers:
     return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
 
-def _add_new(known: NumberSet, numbers: Numbers) -> np.typing.NDArray[np.bool_]:
+def _add_new(known: NumberSet, numbers: Numbers) -> Mask:
     """Adds numbers to a set; true for the first occurrence of each that it did not have."""
     is_new = np.zeros(len(numbers), dtype=bool)
     is_new[np.unique(numbers, return_index=True)[1]] = True

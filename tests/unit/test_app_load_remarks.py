@@ -84,6 +84,14 @@ def test_conflicts_and_missing_keys_within_one_load(store: Shop, tondo: Tondo) -
     assert "same who differ" in store.apply(DEFINITIONS.replace('col("city")', 'col("zip")'))
 
 
+def test_simultaneous_rows_that_last_would_mix(store: Shop) -> None:
+    """They are separate events, so the load asks for their order."""
+    ends = '"net": f.last(f.col("net")), "id": f.last(f.col("id")), "sum":'
+    store.apply(DEFINITIONS.replace('"sum":', ends))
+    assert "sequence=" not in store.load("c,ann,2@4 d,ann,1@5").err
+    assert "same who and at differ in id, net" in store.load("e,ann,2@6 f,ann,1@6").err
+
+
 @pytest.mark.parametrize("options", [(), ("--stream",)])
 def test_rejected_rows_name_their_rule(store: Shop, options: tuple[str, ...]) -> None:
     """They are not said to be from the future."""

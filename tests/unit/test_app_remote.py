@@ -422,3 +422,12 @@ def test_nobody_takes_all_places(platform: Platform, monkeypatch: pytest.MonkeyP
     with pytest.raises(Unavailable, match="4 of your operations"):
         desk.begin("me", platform.home.root, LISTING)
     assert desk.begin("you", platform.home.root, LISTING)
+
+
+def test_files_that_are_not_applied_are_named_remotely(remote: Remote, shop: Path) -> None:
+    """Only the client sees them. A single model file is applied."""
+    (shop / "more.py").write_text("from features import Entity\nx = Entity('x', key='x')\n")
+    for call in (remote.plan, remote.diff, remote.apply, remote.apply):
+        assert "more.py:2: Entity/x is not applied" in call(shop)["warnings"][-1]
+    changes = remote.plan(shop / "models" / "fraud" / "model.py")["changes"]
+    assert [change["kind"] for change in changes] == ["ModelFamily"]

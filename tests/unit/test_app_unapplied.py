@@ -48,6 +48,7 @@ def resource(kind: str, spec: str) -> str:
         ("definitions.py", "x = {'a': [Entity(n, key=n) for n in ['extra']]}", "Entity/extra"),
         ("definitions.py", "x = Entity('a', key='b')\nx = Entity('a', key='c')", "defined again"),
         ("definitions.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
+        ("definitions.py", "features = {'n': count(), 'n': mean(col('amount'))}", "key 'n'"),
         ("model.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
         ("models/other.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
         ("models/a/b/model.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
