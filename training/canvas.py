@@ -88,6 +88,18 @@ def _names(value: Any) -> tuple[str, ...]:
     return tuple(name.strip() for name in text.split(",") if name.strip())
 
 
+def _whole(name: str, value: Any) -> int:
+    """Parses a whole number of at most 64 bits from the command line."""
+    try:
+        number = int(value)
+    except (TypeError, ValueError, OverflowError):
+        what = f"{name}={value} is not a whole number"
+        raise DefinitionError(what, f"Write for example {name}=100.") from None
+    if not -(2**63) <= number < 2**64:
+        raise DefinitionError(f"{name}={value} is too large", "Choose a smaller number.")
+    return number
+
+
 def _moment(name: str, value: Any) -> datetime | int:
     """Parses a time from the command line: UTC µs, or RFC 3339 with a time zone."""
     try:
@@ -332,11 +344,13 @@ class CanvasModel:
         changes: dict[str, Any] = {}
         for name, value in settings.items():
             if name in SETTINGS:
-                changes[name] = int(value)
+                changes[name] = _whole(name, value)
             elif name in _LISTS:
                 changes[name] = _names(value)
             elif name in ENDS:
                 ends[name] = _moment(name, value)
+            elif isinstance(value, int):
+                parameters[name] = value if isinstance(value, bool) else _whole(name, value)
             else:
                 parameters[name] = value
         return replace(self, split=self.split.ending(**ends), parameters=parameters, **changes)
