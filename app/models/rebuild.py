@@ -32,6 +32,7 @@ from tondo.features.reading.files import file_digest
 from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import SERVED_ROWS, STUDENT_OF, student
 from tondo.training.dataset import TrainingFrame
+from tondo.training.earlier_baseline import with_earlier_baseline
 from tondo.training.gallery import MemoryGallery, ModelVersion
 from tondo.training.package import load_package
 from tondo.training.provenance import CodeState, code_state, environment
@@ -204,9 +205,12 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> dict
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
         inputs = RunInputs(run.folder.name, {version.service: run.frame}, run.folder, CodeState(""))
-        package = run_steps(run.model, inputs, ports, "assemble").outputs["assemble"].value
+        outputs = run_steps(run.model, inputs, ports, "assemble").outputs
+        package = outputs["assemble"].value
+        if (digest := package.digest) != version.digest:
+            package = with_earlier_baseline(package, outputs["prepare"].value)
         if package.digest != version.digest:
-            raise _different(version, package.digest)
+            raise _different(version, digest)
         was_lost = version.digest not in ports.artifacts
         ports.artifacts.put(package.path)
     if version.pruned_at is not None:

@@ -291,6 +291,8 @@ def _outside_threshold(
         return 1.0
     expected = min(1.0, (reference.outside + 3) / reference.present)
     error = math.sqrt(1 / reference.present + 1 / window.present) / 2
+    if reference.has_texts:  # its estimate counts the rows of rare texts in pairs
+        error *= math.sqrt(2)
     angle = math.asin(math.sqrt(expected)) + NormalDist().inv_cdf(1 - alpha) * error
     chance = math.sin(min(angle, math.pi / 2)) ** 2
     return max(chance, reference.outside / reference.present + floor)

@@ -98,7 +98,6 @@ def test_the_training_distribution_raises_few_alarms(name: str) -> None:
     random, draw = np.random.default_rng(3), STEADY[name]
     sizes = [(200, 5_000), (5_000, 100), (1_000, 1_000), (300, 300)] * 150
     alarms = sum(compared(draw(random, n), draw(random, m)).drifted for n, m in sizes)
-    print(name, alarms, "of", len(sizes))
     assert alarms <= 0.01 * len(sizes)
 
 

@@ -2,10 +2,11 @@
 
 import pytest
 
+import tondo.features as f
 from tondo.features.errors import BadInput
 from tondo.serving.inputs.body import MAX_ROWS, Row, parse_json, read_request
 from tondo.serving.inputs.fields import field
-from tondo.serving.inputs.plan import RequestShape
+from tondo.serving.inputs.plan import RequestShape, request_shape
 
 
 def test_one_object_is_one_row() -> None:
@@ -101,3 +102,24 @@ def test_many_rows_are_read_like_one(odd: object, fields: dict[str, str]) -> Non
             return str(error)
 
     assert read([ROW] * 60 + [odd]) == read([odd])
+
+
+@pytest.mark.parametrize("rows", [1, 60])
+def test_a_key_may_be_repeated_among_the_fields(rows: int) -> None:
+    """If a request view reads it too, and only with the same value."""
+    source = f.Source(
+        "sales", table="lake.sales", event_time="at", schema={"day": int, "at": "time"}
+    )
+    day = f.Entity("day", key="day", type=int)
+    sold = f.FeatureView("sold", entity=day, source=source, features={"n": f.count()})
+    form = f.RequestView("form", request={"day": int}, features={"day": f.col("day")})
+    library = f.Library.from_definitions([f.FeatureService("demand", [sold, form])])
+    shape = request_shape(f.resolve(library, "demand"))
+
+    def read(**fields: object) -> object:
+        row = {"entities": {"day": 3}, "request": fields}
+        return shape.rows(read_request({"rows": [row] * rows}))
+
+    assert read() == read(day=3) == [{"day": 3}] * rows
+    with pytest.raises(BadInput, match="one value as an entity key and another"):
+        read(day=4)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import runpy
 from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -12,10 +15,15 @@ import polars as pl
 import pyarrow as pa
 import pytest
 
+from tests.learnable_flights import flights_model, flights_plan, write_flights
+from tests.unit.test_training_pipelines import packaged
 from tondo.features.errors import BadInput
+from tondo.training import custom_model
+from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.own_code.independence import check_independence
 from tondo.training.package.own_code.main import NUMBER, Predictor
+from tondo.training.package.samples import scores_of
 
 Predict = Callable[[Any], Any]
 X = np.random.default_rng(0).random(40)
@@ -144,3 +152,45 @@ def test_independent_answers_are_accepted() -> None:
     """Also if they are rounded differently in batches of another size."""
     check(lambda rows: rows.x.fillna(0.5).sort_values())
     check(lambda rows: rows.x + 1e-7 * len(rows))
+
+
+CLASSES = """
+import pandas as pd
+
+
+class Sorted:
+    def predict(self, rows):
+        far = (rows.leg__distance / 3_000).sort_values()
+        return pd.DataFrame({"p_true": far, "p_false": 1 - far})
+
+
+class Unnamed(Sorted):
+    def predict(self, rows):
+        return super().predict(rows).set_axis(["a", "b"], axis=1)
+
+
+class Dropping(Sorted):
+    def predict(self, rows):
+        return super().predict(rows.dropna())
+"""
+
+
+@pytest.mark.thorough
+def test_training_asks_a_class_in_its_own_process(tmp_path: Path) -> None:
+    """The process knows the names of the classes, and results that do not fit are refused."""
+    (tmp_path / "project.yaml").touch()
+    (tmp_path / "rules.py").write_text(CLASSES)
+    classes = runpy.run_path(str(tmp_path / "rules.py"))
+    frame = TrainingFrame(flights_plan(), (write_flights(tmp_path / "rows.parquet"),), {})
+    dataset = make_dataset(flights_model(), frame)
+    dataset = replace(dataset, answer=Answer("classes", ("false", "true")))
+
+    def package(name: str) -> Any:
+        return packaged(tmp_path / name, dataset, custom_model(classes[name], dataset))
+
+    samples = package("Sorted").samples()
+    expected = samples["leg__distance"].to_numpy() / 3_000
+    np.testing.assert_allclose(scores_of(samples)[:, 1], expected)
+    for name, reason in (("Unnamed", "the columns a, b"), ("Dropping", "every row once")):
+        with pytest.raises(BadInput, match=reason):
+            package(name)

@@ -6,11 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.features.errors import BadInput, Conflict
+from tondo.features.errors import Conflict
 from tondo.features.plan import ServicePlan
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
@@ -19,7 +18,7 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.columns import MatrixColumn, category_sizes
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.manifest import Manifest, Parity
-from tondo.training.package.own_code.archive import read_about
+from tondo.training.package.own_code.checks import check_names, check_not_classes, unusable_results
 from tondo.training.package.own_code.independence import check_independence
 from tondo.training.package.package import (
     BASELINE,
@@ -79,7 +78,8 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     outputs = outputs_of(content.plan, content.samples)
     matrix = compiler_for(content.framework)(content.plan, content.columns)(outputs)
     parity = _parity(folder, content, matrix)
-    sampled, tested = _checked_scores(folder, content, parity, matrix)
+    with unusable_results():
+        sampled, tested = _checked_scores(folder, content, parity, matrix)
     write_samples(folder, outputs, sampled)
     scores = content.answer.series(tested)
     baseline = Baseline(content.reference, {name: bins_of(part) for name, part in scores.items()})
@@ -111,13 +111,8 @@ def _checked_scores(
     content.answer.check(tested)
     if content.framework == "python":
         check_independence(runtime, samples, sampled)
-        is_of_mlflow = read_about(folder / FILES["python"])["class"] == "saved:Saved"
-        if is_of_mlflow and content.answer.kind == "probability" and np.isin(tested, (0, 1)).all():
-            raise BadInput(
-                "the model only ever answers 0 or 1, which are classes and not probabilities",
-                "Log it as an mlflow.pyfunc.PythonModel whose predict returns "
-                "predict_proba(rows)[:, 1], or do that in a class for custom_model.",
-            )
+        check_names(folder / FILES["python"], content.answer, samples)
+        check_not_classes(folder / FILES["python"], content.answer, tested)
     return sampled, tested
 
 

@@ -72,12 +72,7 @@ def packed_code(
     files: Mapping[str, Path],
 ) -> FittedModel:
     """A model of a class; ``about`` names it and its limits. Its files are given by their names."""
-    about = {
-        **about,
-        "columns": kinds_of(dataset.plan, dataset.inputs),
-        "load_limit": 2 * MINUTE,
-        "strict_names": True,  # earlier packages take returned columns of other names by position
-    }
+    about = {**about, "columns": kinds_of(dataset.plan, dataset.inputs), "load_limit": 2 * MINUTE}
     content = {f"{CODE}/{name}": file for name, file in code.items()}
     content |= {f"{FILES}/{name}": file for name, file in files.items()}
     return FittedModel(

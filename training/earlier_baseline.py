@@ -1,0 +1,58 @@
+"""Writes a package's baseline as releases did before baselines had limits.
+
+The baseline is part of a package's digest, so their versions can only be rebuilt with it.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import orjson
+
+from tondo.training.dataset import Dataset
+from tondo.training.package import Package, load_package
+from tondo.training.package.arrays import Floats
+from tondo.training.package.columns import input_values, text_outputs
+from tondo.training.package.digest import tree_digest
+from tondo.training.package.package import BASELINE
+
+
+def with_earlier_baseline(package: Package, dataset: Dataset) -> Package:
+    """Replaces the baselines in the folder of a new package, and loads it again."""
+    parts = [_loaded(package.path / part) for part in package.parts]
+    for each in (package, *parts):
+        (each.path / BASELINE).write_bytes(orjson.dumps(_baseline(each, dataset)))
+    return _loaded(package.path)
+
+
+def _loaded(path: Path) -> Package:
+    return load_package(path, tree_digest(path))
+
+
+def _baseline(package: Package, dataset: Dataset) -> dict[str, Any]:
+    current, texts = package.baseline(), text_outputs(package.manifest.columns)
+    features = {}
+    for name in current.features:
+        values = input_values(dataset.train.table, name, texts.get(name))
+        features[name] = _bins(values, is_text=name in texts)
+    rows, counted = dataset.read_by(package).validate, next(iter(current.scores.values()))
+    has_all = sum(counted.counts) + counted.missing == len(rows.label)
+    matrix = rows.matrix if has_all else rows.matrix[rows.label >= 0]  # of known classes
+    series = package.manifest.answer.series(package.open_runtime().predict(matrix))
+    scores = {name: _bins(values, is_text=False) for name, values in series.items()}
+    return {"features": features, **({"score": scores[""]} if "" in scores else {"scores": scores})}
+
+
+def _bins(values: Floats, *, is_text: bool) -> dict[str, Any]:
+    present, edges = values[~np.isnan(values)].astype(np.float64), np.empty(0)
+    if present.size and is_text:
+        shares = np.bincount(present.astype(np.int64)) / present.size
+        edges = np.arange(min((shares >= 0.01).sum(), len(shares) - 1), dtype=np.float64)
+    elif present.size:
+        deciles = np.unique(np.quantile(present, np.arange(1, 10) / 10, method="inverted_cdf"))
+        edges = deciles[deciles < present.max()]
+    counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
+    missing = len(values) - len(present)
+    return {"edges": edges.tolist(), "counts": counts.tolist(), "missing": missing}
