@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -48,6 +48,7 @@ class RunRequest:
     would repeat a version makes none. With ``search``, the best settings are found first.
     ``fill`` takes the place of missing values in a ``file`` that cannot read those, and
     ``learned_until`` (UTC µs) is when the newest row happened that it learned from, if known.
+    ``positive_class`` and ``classes`` say what the classes of a ``file`` mean.
     """
 
     family: str
@@ -65,6 +66,8 @@ class RunRequest:
     search: Search | None = None
     fill: str = ""
     learned_until: int | None = None
+    positive_class: str = ""
+    classes: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:
@@ -135,4 +138,5 @@ def kept_request(folder: Path) -> RunRequest:
     data = orjson.loads((folder / _FILE).read_bytes())
     paths = {name: data[name] and Path(data[name]) for name in ("project", "file")}
     search = None if data["search"] is None else Search(**data["search"])
-    return RunRequest(**{**data, **paths, "search": search})
+    classes = tuple(data.get("classes", ()))
+    return RunRequest(**{**data, **paths, "search": search, "classes": classes})
