@@ -64,6 +64,7 @@ ONLY_HERE_MAY = {
     },
     "training/package/memory": {"psutil"},
     "training/package/mlflow": {"yaml"},
+    "training/package/onnx_inputs": {"google", "onnx"},
     "training/package/onnx_models": {"google", "onnx"},
     "training/package/structure/": {"google", "onnx", "safetensors"},
     "training/evaluation_page/rendering": {"jinja2"},
