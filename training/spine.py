@@ -15,6 +15,7 @@ from tondo.features.dtypes import from_arrow
 from tondo.features.errors import BadInput
 from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import Expr
+from tondo.features.language.units import Units
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.events import EventTable, LakeEvents, events_of
 from tondo.features.offline.lake import Lake
@@ -165,4 +166,4 @@ def not_learnable(model: CanvasModel, values: Sequence[object]) -> BadInput:
 
 def _evaluated(expr: Expr, table: pa.Table) -> pa.Array:
     schema = {name: from_arrow(table.schema.field(name).type) for name in expr.names()}
-    return computed(expr, schema, table)
+    return computed(Units(schema).convert(expr), schema, table)

@@ -9,9 +9,10 @@ from typing import Any
 
 import yaml
 
+from tondo.app.control.bare_numbers import check_bare_numbers
 from tondo.app.control.kinds import KINDS, unknown_kind
 from tondo.app.control.row_values import without_row_values
-from tondo.app.control.specs import SPECS, checked_spec, wrong_field
+from tondo.app.control.specs import SPECS, checked_spec, readable_spec, wrong_field
 from tondo.app.control.yaml_places import Document, read_documents
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.features.definitions import (
@@ -25,7 +26,7 @@ from tondo.features.definitions import (
 from tondo.features.fingerprint import fingerprint_of, meaning
 from tondo.features.naming import did_you_mean
 from tondo.features.serial import canonical, from_data, to_data
-from tondo.features.yaml_text import as_written
+from tondo.features.yaml_text import as_written, typed
 
 API_VERSION = "tondo/v1"
 DEFINITIONS: Mapping[str, type] = {
@@ -189,7 +190,9 @@ def make(kind: str, name: str, spec: Mapping[str, Any], **more: Any) -> Resource
     if not _NAME.fullmatch(name):
         what = f"{kind}: {name!r} is not a valid name"
         raise BadInput(what, "Use letters, digits, '.', '_' and '-'.")
-    return Resource(kind, name, checked_spec(kind, name, spec), **more)
+    checked = checked_spec(kind, name, spec)
+    check_bare_numbers(f"{kind}/{name}: spec", typed(dict(spec)), readable_spec(kind, checked))
+    return Resource(kind, name, checked, **more)
 
 
 def read_yaml(text: str, where: str) -> list[Resource]:

@@ -66,6 +66,8 @@ def test_typed_fields_get_booleans_numbers_and_times() -> None:
     assert settings["settings"] == {"eta": 0.1, "a": "12:30"}
     with pytest.raises(BadInput, match="12:30"):
         spec_of("Monitor", "{family: f, every: 12:30}")
+    with pytest.raises(BadInput, match="no unit"):
+        spec_of("Monitor", "{family: f, every: 3_600}")
 
 
 @pytest.mark.parametrize(
