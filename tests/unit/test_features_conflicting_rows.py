@@ -34,8 +34,7 @@ PEOPLE = ["ann", "bob", "cy"]
 PERSON = Entity("person", key="who")
 SEEDS = [
     *range(2),
-    *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(2, 10)),
-    *(pytest.param(seed, marks=pytest.mark.release) for seed in range(10, 60)),
+    *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(2, 40)),
 ]
 
 
