@@ -3,19 +3,32 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
+import numpy as np
+
+from tondo.app.models.request import RunRequest
 from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import DamagedData
+from tondo.features.language.expressions import col
 from tondo.features.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
 from tondo.training.elsewhere import IMPORTED, UNTIL
-from tondo.training.package import input_names, matrix_columns
+from tondo.training.package import matrix_columns
 from tondo.training.package.answer import SINGLE, Answer
-from tondo.training.trainers.port import Trainer
+from tondo.training.package.columns import LISTS, NUMERIC, TEXT, output_types
+from tondo.training.trainers.port import FittedModel, Trainer
 from tondo.training.trainers.resumable import local_trainer
+
+if TYPE_CHECKING:
+    from tondo.training.dataset import Dataset
+    from tondo.training.package.intake import FileInputs
+    from tondo.training.steps import RunContext
+    from tondo.training.trainers.given import ImportOptions
 
 
 def near_trainer(model: CanvasModel) -> Trainer:
@@ -48,39 +61,65 @@ def trainer_of(platform: Platform, model: CanvasModel, cluster: Cluster | None) 
     )
 
 
-def given_trainer(file: Path, model: CanvasModel, plan: ServicePlan, fill: str = "") -> Trainer:
-    """A trainer that returns a model file from elsewhere. Rejects a damaged file."""
-    from tondo.training.package.intake import Expected
-    from tondo.training.trainers.given import GivenTrainer
+def importing(model: CanvasModel, request: RunRequest, plan: ServicePlan) -> CanvasModel:
+    """The model with a ``train`` step that imports the file of a request.
 
-    columns = matrix_columns(plan, model.columns)
-    is_known = model.answer_kind in SINGLE and all(column.length != 0 for column in columns)
-    expected = Expected(len(input_names(columns)), Answer(model.answer_kind)) if is_known else None
-    return GivenTrainer(file, expected, fill)
+    Raises BadInput or DamagedData for a file that is refused whatever the rows are.
+    """
+    from tondo.training.package.class_matching import ClassOptions
+    from tondo.training.package.intake import inputs_of
+    from tondo.training.trainers.estimators.pickled import is_pickle
+    from tondo.training.trainers.given import ImportOptions
+
+    file, label = request.file, model.spine.labels().get("")
+    assert file is not None
+    classes = ClassOptions(label)
+    if not is_pickle(file):
+        model = with_inputs_of(file, inputs_of(file), model, plan)
+    return replace(model, train=partial(_import, file, ImportOptions(request.fill, classes)))
 
 
-def with_columns_of(file: Path, model: CanvasModel, plan: ServicePlan) -> CanvasModel:
+def _import(
+    file: Path, options: ImportOptions, context: RunContext, dataset: Dataset
+) -> FittedModel:
+    from tondo.training.spine import not_learnable
+    from tondo.training.trainers.estimators.pickled import is_pickle, model_in
+    from tondo.training.trainers.given import file_model
+
+    labels = np.concatenate([split.label for split in dataset.splits().values()])
+    if dataset.answer.kind == "probability" and not np.isin(labels, (0, 1)).all():
+        raise not_learnable(context.model, np.unique(labels).tolist())
+    return (model_in if is_pickle(file) else file_model)(file, dataset, options)
+
+
+def with_inputs_of(
+    file: Path, inputs: FileInputs, model: CanvasModel, plan: ServicePlan
+) -> CanvasModel:
     """Returns the model with the inputs of a file in its order, by name if it has names.
 
     Raises BadInput if the file and a family disagree on the names.
     """
-    from tondo.training.package.file_columns import are_positions, match_columns
-    from tondo.training.package.intake import column_names
+    from tondo.training.package.file_columns import has_names, match_columns
 
-    names = column_names(file)
-    if are_positions(names):
-        return _with_numbers_only(file, model, plan)
-    columns = matrix_columns(plan, model.columns)
-    optional = [c for c in columns if model.columns is None and c.length is not None]
-    read = match_columns(names, [c for c in columns if c not in optional], optional)
+    readable = (*NUMERIC, *LISTS, TEXT)
+    outputs = {name: col(name) for name, dtype in output_types(plan).items() if dtype in readable}
+    columns = matrix_columns(plan, outputs if model.columns is None else model.columns)
+    if not has_names(inputs.names, columns):
+        return _with_numbers_only(file, inputs.count, model, plan)
+    is_declared = model.columns is not None
+    optional = [c for c in columns if not (is_declared or c.length is c.categories is None)]
+    required = [c for c in columns if c not in optional and c.name not in model.left_out]
+    read = match_columns(inputs.names, required, optional)
     return replace(model, columns={column.name: column.expr for column in read})
 
 
-def _with_numbers_only(file: Path, model: CanvasModel, plan: ServicePlan) -> CanvasModel:
+def _with_numbers_only(
+    file: Path, count: int, model: CanvasModel, plan: ServicePlan
+) -> CanvasModel:
     """Returns the model with the inputs of a file whose family declares no columns.
 
     These are all numbers, because only this platform knows its codes of texts, and the lists of
-    numbers unless the file was trained without them.
+    numbers unless the file was trained without them. ``count`` is its number of inputs, or 0.
     """
     from tondo.training.package.intake import Expected, take_in
 
@@ -89,6 +128,8 @@ def _with_numbers_only(file: Path, model: CanvasModel, plan: ServicePlan) -> Can
     columns = matrix_columns(plan)
     every = {column.name: column.expr for column in columns}
     single = {column.name: column.expr for column in columns if column.length is None}
+    if count:
+        return replace(model, columns=single if count == len(single) else every)
     if len(single) in (0, len(columns)) or model.answer_kind not in SINGLE:
         return replace(model, columns=every)
     try:
@@ -104,3 +145,13 @@ def as_given(model: CanvasModel, file: Path, learned_until: int | None) -> Canva
     if learned_until is not None:
         about[UNTIL] = written(learned_until)
     return replace(model, parameters=about, baselines=())
+
+
+def with_columns_of(file: Path, model: CanvasModel, plan: ServicePlan) -> CanvasModel:
+    """Imports a file without options, for callers that do not use ``importing`` yet."""
+    return importing(model, RunRequest(model.family, {}, file=file), plan)
+
+
+def given_trainer(file: Path, model: CanvasModel, plan: ServicePlan, fill: str = "") -> Trainer:
+    """A trainer that the ``train`` step of ``with_columns_of`` does not call."""
+    return near_trainer(model)

@@ -15,8 +15,10 @@ from sklearn.linear_model import LinearRegression, LogisticRegression
 
 from tondo.features.errors import BadInput, DamagedData
 from tondo.training.package.answer import Answer
+from tondo.training.package.class_matching import ClassOptions, match_classes
 from tondo.training.package.intake import KINDS, Expected, tried
 from tondo.training.package.mlflow import file_in
+from tondo.training.package.onnx_models import class_labels
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 
 RANDOM = np.random.default_rng(0)
@@ -42,11 +44,12 @@ def test_classes_get_the_order_of_the_family(tmp_path: Path) -> None:
     """A dictionary for each row, which skl2onnx returns by default, becomes a row of numbers."""
     theirs = LogisticRegression().fit(ROWS, np.array(["on time", "early", "late"])[PLACES])
     file = saved(tmp_path / "theirs.onnx", theirs)
-    found = taken(tmp_path, file, Expected(3, CLASSES, (0.0, 0.0, 0.0))).predict(ROWS)
-    np.testing.assert_allclose(found, theirs.predict_proba(ROWS), atol=1e-6)
-    numbered = saved(tmp_path / "b.onnx", LogisticRegression().fit(ROWS, PLACES))
-    with pytest.raises(DamagedData, match="the classes 0, 1, 2, but the training rows have early"):
-        tried(numbered, Expected(3, CLASSES, (0.0, 0.0, 0.0)))
+    family = Answer("classes", ("late", "on time", "early"))
+    match = match_classes(class_labels(file.read_bytes()), family, ClassOptions())
+    assert match is not None
+    expected = Expected(3, family, (0.0, 0.0, 0.0), classes=match.indexes)
+    found = taken(tmp_path, file, expected).predict(ROWS)
+    np.testing.assert_allclose(found, theirs.predict_proba(ROWS)[:, [1, 2, 0]], atol=1e-6)
 
 
 def test_missing_values_are_filled_if_the_model_cannot_read_them(tmp_path: Path) -> None:

@@ -25,14 +25,14 @@ from tondo.features import (
     ref,
     resolve,
 )
-from tondo.features.errors import DamagedData
+from tondo.features.errors import BadInput, DamagedData
 from tondo.features.plan import OutputFeature
-from tondo.training.dataset import TrainingFrame
+from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.package import Package, compile_rows, compile_table, input_names, matrix_columns
 from tondo.training.promotion import Hold
 from tondo.training.run import RunResult
-from tondo.training.trainers.given import GivenTrainer
-from tondo.training.trainers.port import Trainer
+from tondo.training.trainers.given import ImportOptions, file_model
+from tondo.training.trainers.port import FittedModel, Trainer
 from tondo.training.trainers.torch import TorchTrainer
 from tondo.training.trainers.xgboost import LocalTrainer
 
@@ -144,9 +144,12 @@ def test_a_model_from_elsewhere_can_read_lists(tmp_path: Path) -> None:
     matrix = compile_table(EMBEDDED, matrix_columns(EMBEDDED, numbers, table))(table)
     rows = xgboost.DMatrix(matrix, label=table["__label"].to_numpy())
     xgboost.train({"objective": "binary:logistic"}, rows, 5).save_model(tmp_path / "theirs.ubj")
-    result = run(tmp_path, frame, GivenTrainer(tmp_path / "theirs.ubj", None), columns=numbers)
+
+    def train(context: object, dataset: Dataset) -> FittedModel:
+        return file_model(tmp_path / "theirs.ubj", dataset, ImportOptions())
+
+    result = run(tmp_path, frame, LocalTrainer(), columns=numbers, train=train)
     assert result.version.primary is not None
     assert result.version.primary > 0.9
-    shorter, given = frame_of(tmp_path, 2), GivenTrainer(tmp_path / "theirs.ubj", None)
-    with pytest.raises(DamagedData, match="num_feature is 7, not 6"):
-        run(tmp_path / "b", shorter, given, columns=numbers)
+    with pytest.raises(BadInput, match="reads 7 columns, not the 6 of the family"):
+        run(tmp_path / "b", frame_of(tmp_path, 2), LocalTrainer(), columns=numbers, train=train)

@@ -30,13 +30,21 @@ _REFUSED, _UNFINISHED = 3, 4
 _MAIN = f"from {__name__} import answer_parent; answer_parent()"
 
 
-def ask_child(function: str, *arguments: str, timeout: float = MOST_SECONDS) -> bytes:
+class StepTimedOut(DamagedData):
+    """A child process ended at an alarm that it had set as the time limit of one step."""
+
+
+def ask_child(
+    function: str, *arguments: str, timeout: float = MOST_SECONDS, memory: int = MOST_BYTES
+) -> bytes:
     """Calls a function, written as ``module:name``, in a child process and returns its bytes.
 
+    ``timeout`` is in seconds, ``memory`` in bytes.
     Raises DamagedData with the child's error, or if the child crashes. That is Unfinished if it
     exceeds ``timeout`` or is killed, as the kernel does when memory runs out.
     """
-    command = [sys.executable, "-c", _MAIN, function, *arguments]
+    limits = str(memory), str(int(max(timeout, MOST_SECONDS)))
+    command = [sys.executable, "-c", _MAIN, *limits, function, *arguments]
     try:
         child = subprocess.run(
             command,
@@ -47,6 +55,8 @@ def ask_child(function: str, *arguments: str, timeout: float = MOST_SECONDS) -> 
         )
     except subprocess.TimeoutExpired:
         raise Unfinished(f"it did not finish within {timeout:.0f} s", BUSY_HINT) from None
+    if child.returncode == -signal.SIGALRM:
+        raise StepTimedOut("it exceeded its time limit")
     if child.returncode == -signal.SIGKILL:
         raise Unfinished("its process was killed (signal 9)", BUSY_HINT)
     if child.returncode == _UNFINISHED:
@@ -70,13 +80,14 @@ def with_retries(work: Callable[[], T]) -> T:
 
 def answer_parent() -> None:
     """Calls the function that the arguments name, within the limits, and sends its result."""
-    _limit()
+    memory, seconds, function, *arguments = sys.argv[1:]
+    _limit(int(memory), int(seconds))
     sys.modules["sklearn"] = None  # type: ignore[assignment]  # others would load it for seconds
-    module, _, name = sys.argv[1].partition(":")
+    module, _, name = function.partition(":")
     with os.fdopen(os.dup(1), "wb") as parent:
         os.dup2(2, 1)  # keeps output of libraries out of the answer
         try:
-            parent.write(getattr(import_module(module), name)(*sys.argv[2:]))
+            parent.write(getattr(import_module(module), name)(*arguments))
         except TondoError as error:
             parent.write(orjson.dumps({"what": error.what, "hint": error.hint}))
             sys.exit(_UNFINISHED if is_transient(error) else _REFUSED)
@@ -85,12 +96,12 @@ def answer_parent() -> None:
             sys.exit(_UNFINISHED if is_transient(error) else _REFUSED)
 
 
-def _limit() -> None:
+def _limit(memory: int, seconds: int) -> None:
     import resource
 
     for kind, most in (
-        (resource.RLIMIT_DATA, MOST_BYTES),
-        (resource.RLIMIT_CPU, int(MOST_SECONDS)),
+        (resource.RLIMIT_DATA, memory),
+        (resource.RLIMIT_CPU, seconds),
         (resource.RLIMIT_CORE, 0),
     ):
         hard = resource.getrlimit(kind)[1]

@@ -240,6 +240,11 @@ def compile_table(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> Prepare
     return prepare
 
 
+def matrix_of_columns(columns: Sequence[MatrixColumn], values: Sequence[pa.Array]) -> Floats:
+    """The matrix of columns whose values are already computed, in float64."""
+    return np.hstack([_inputs(*pair) for pair in zip(columns, values, strict=True)])
+
+
 def _plain(expr: Expr) -> Expr:
     """Replaces each ``ref("view:feature")`` with its output column."""
     if isinstance(expr, Ref):

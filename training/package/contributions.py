@@ -20,7 +20,7 @@ from tondo.features.language.expressions import Col
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import category_sizes
 from tondo.training.package.package import Package
-from tondo.training.package.runtimes import FILES, Runtime, lightgbm_trees
+from tondo.training.package.runtimes import FILES, Runtime
 from tondo.training.package.runtimes.xgboost_trees import TRANSFORM_OF
 
 ORDERS = 128
@@ -82,8 +82,10 @@ def _file(package: Package) -> Path:
 
 def unit_of(package: Package) -> str:
     """The unit of what trees add up, empty if it is that of the score."""
-    transforms = {**lightgbm_trees.TRANSFORM_OF, **TRANSFORM_OF}
-    return _UNITS.get(transforms.get(package.manifest.objective, "none"), "")
+    library = library_of_trees(package)
+    if library is not None:  # an imported model may have another objective than its family
+        return _UNITS.get(library.transform_of(_file(package)), "")
+    return _UNITS.get(TRANSFORM_OF.get(package.manifest.objective, "none"), "")
 
 
 def inputs_of(package: Package) -> list[slice]:

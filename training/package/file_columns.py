@@ -12,13 +12,20 @@ from tondo.training.package.columns import MatrixColumn
 
 _ITEM = re.compile(r"(.+?)(?:\[(\d+)\]|[._](\d+))")
 """An item of a list. XGBoost allows no brackets in names."""
+_MADE_UP = ("f", "Column_", "")
+"""What libraries put before the position of a column that has no name."""
 _SHOWN = 20
 
 
 def are_positions(names: Sequence[str]) -> bool:
     """Whether a file has no names, or only those that libraries give to columns without any."""
-    made_up = ([f"{text}{place}" for place in range(len(names))] for text in ("f", "Column_"))
+    made_up = ([f"{text}{place}" for place in range(len(names))] for text in _MADE_UP)
     return not names or list(names) in made_up
+
+
+def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
+    """Whether a file names its columns. Names like f0 count if the family has them too."""
+    return not are_positions(names) or bool(names and {*names} <= _spellings(columns).keys())
 
 
 def match_columns(
@@ -36,8 +43,8 @@ def match_columns(
     missing = [column.name for column in columns if column not in read]
     if unknown or missing:
         raise BadInput(
-            f"the file has {_listed(names)}, but the family has "
-            f"{_listed(column.name for column in (*columns, *optional))}"
+            f"the file has {listed(names)}, but the family has "
+            f"{listed(column.name for column in (*columns, *optional))}"
             f"{_lacking('family', unknown)}{_lacking('file', missing)}",
             "Give the file's columns the names of the family's, or declare those that the file "
             "reads as columns= in model.py. Nothing was registered.",
@@ -45,7 +52,7 @@ def match_columns(
     sizes = Counter(column for column, _ in filter(None, places))
     if places != [(column, item) for column in read for item in range(sizes[column])]:
         raise BadInput(
-            f"the items of a list are out of order in the file: {_listed(names)}",
+            f"the items of a list are out of order in the file: {listed(names)}",
             "Put the items of each list together, from its first to its last.",
         )
     return read
@@ -60,6 +67,9 @@ def _spellings(columns: Sequence[MatrixColumn]) -> dict[str, MatrixColumn]:
         spelt = [output, f"{view}:{feature}", *([feature] if features[feature] == 1 else [])]
         for name in spelt:
             known.setdefault(name, column)
+    for column in columns:  # LightGBM replaces spaces in names, and skl2onnx all punctuation
+        for pattern in (" ", r"\W"):
+            known.setdefault(re.sub(pattern, "_", column.name), column)
     return known
 
 
@@ -76,10 +86,11 @@ def _place(name: str, known: Mapping[str, MatrixColumn]) -> tuple[MatrixColumn, 
 
 
 def _lacking(side: str, names: Sequence[str]) -> str:
-    return f"; the {side} lacks {_listed(names)}" if names else ""
+    return f"; the {side} lacks {listed(names)}" if names else ""
 
 
-def _listed(names: Iterable[str]) -> str:
+def listed(names: Iterable[str]) -> str:
+    """Names for a message; of a long list, only the first."""
     every = list(names)
     more = f" and {len(every) - _SHOWN} more" if len(every) > _SHOWN else ""
     return ", ".join(every[:_SHOWN]) + more

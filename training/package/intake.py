@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import re
 import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -11,9 +12,12 @@ import numpy as np
 import orjson
 
 from tondo.features.errors import BadInput, DamagedData, NotFound, Unfinished
+from tondo.training.package import lightgbm_files, xgboost_files
 from tondo.training.package.answer import PROBABILITY, Answer
+from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.child import ask_child, with_retries
 from tondo.training.package.parity import hardened
+from tondo.training.package.reasons import reason
 from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import check_structure, read_booster
 
@@ -27,6 +31,19 @@ KINDS = {
     ".lgb": "lightgbm",
 }
 """The framework for each file extension."""
+_ALL_SCORES = Answer("embedding", width=1)
+"""An answer for which a runtime returns all scores of a row."""
+_EXTREME = 1e30
+_ANY_WIDTH = 1 << 20
+"""The number of columns for checking a model that does not declare its own."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileInputs:
+    """The names of a model file's inputs, if it has any, and their number, 0 if it is unknown."""
+
+    names: tuple[str, ...]
+    count: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +59,19 @@ class Expected:
     """What a model must fit: the number of columns, and its answer.
 
     ``fill`` has a value for each column that takes the place of missing ones, for models that
-    cannot read those.
+    cannot read those. ``categories`` has the number of categories in each column, 0 for numbers.
+    ``classes`` are the indexes of the model's classes in the order of the answer, and
+    ``has_classes`` says that the file names them. ``missing_texts`` has what an ONNX model reads
+    for a missing text, by input.
     """
 
     columns: int
     answer: Answer = PROBABILITY
     fill: tuple[float, ...] | None = None
+    categories: Sequence[int] = ()
+    classes: Sequence[int] = ()
+    has_classes: bool = False
+    missing_texts: Mapping[str, str] | None = None
 
 
 def take_in(path: Path, expected: Expected) -> GivenModel:
@@ -60,17 +84,20 @@ def take_in(path: Path, expected: Expected) -> GivenModel:
     return GivenModel(KINDS[path.suffix.lower()], content)
 
 
-def column_names(path: Path) -> list[str]:
-    """The names that a model file has for its columns; empty without names. Raises as take_in."""
-    names: list[str] = orjson.loads(_ask(path))
-    return names
+def inputs_of(path: Path) -> FileInputs:
+    """Checks the structure of a model file in a child process, and reads its inputs.
+
+    Raises as ``take_in``. Afterwards it is safe to read the file as plain data.
+    """
+    data = orjson.loads(_ask(path))
+    return FileInputs(tuple(data["names"]), data["count"])
 
 
 def _ask(path: Path, *arguments: str) -> bytes:
     if path.suffix.lower() not in KINDS:
         raise BadInput(
             f"{path.name} is not a supported type of model file",
-            f"Save it as one of {', '.join(KINDS)}. Pickles are not supported.",
+            f"Save it as one of {', '.join(KINDS)}, or with joblib as .joblib.",
         )
     if not path.is_file():
         raise NotFound(f"there is no file {path}")
@@ -91,46 +118,105 @@ def named(path: Path) -> list[str]:
     """Reads the names in a model file. Call it only in a child process."""
     kind = KINDS[path.suffix.lower()]
     if kind == "onnx":
-        from tondo.training.package.onnx_models import named_inputs
+        from tondo.training.package.onnx_inputs import named_inputs
 
         return named_inputs(path.read_bytes())
     if kind == "lightgbm":
-        line = re.search(rb"^feature_names=(.*)$", path.read_bytes(), re.MULTILINE)
-        return line[1].decode(errors="replace").split() if line else []
+        return lightgbm_files.field(path.read_text("utf-8", "replace"), "feature_names")
     if kind != "xgboost":
         return []
     try:
         return list(read_booster(path)["learner"].get("feature_names", ()))
     except (LookupError, TypeError, ValueError, AttributeError, DamagedData):
-        return []  # take_in says what is wrong with the file
+        return []  # the check of its structure says what is wrong with the file
+
+
+def inspected(path: Path) -> FileInputs:
+    """Checks a model file as plain data, and reads its inputs. Call it only in a child process."""
+    kind, names = KINDS[path.suffix.lower()], named(path)
+    count = len(names)
+    _refuse_unsupported(kind, path)
+    if kind == "onnx":
+        from tondo.training.package.onnx_inputs import input_columns
+
+        count = len(input_columns(path.read_bytes()))
+        with tempfile.TemporaryDirectory() as folder:
+            _checked_onnx(path, Path(folder), Expected(count or _ANY_WIDTH))
+    elif kind != "torch":
+        if kind == "xgboost":
+            with suppress(LookupError, TypeError, ValueError):  # the check below gives the reason
+                count = int(read_booster(path)["learner"]["learner_model_param"]["num_feature"])
+        check_structure(kind, path, count)
+    return FileInputs(tuple(names), count)
 
 
 def tried(path: Path, expected: Expected) -> bytes:
     """Tests a model and returns the file for its runtime. Call it only in a child process."""
-    kind, columns = KINDS[path.suffix.lower()], expected.columns
+    kind = KINDS[path.suffix.lower()]
     if expected.fill is not None and kind != "onnx":
         raise DamagedData(f"{kind} models read missing values themselves", "Leave out --fill.")
     with tempfile.TemporaryDirectory() as folder:
         file = Path(folder) / FILES[kind]
         if kind == "onnx":
-            from tondo.training.package.onnx_models import adapted, with_one_input
-
-            joined = Path(folder) / path.name  # errors name the file
-            joined.write_bytes(with_one_input(path.read_bytes()))
-            check_structure(kind, joined, columns)
-            file.write_bytes(adapted(joined.read_bytes(), expected.answer, expected.fill))
+            _write_onnx(path, file, expected)
         else:
             _refuse_unsupported(kind, path)
-            check_structure(kind, path, columns)
-            _refuse_categories(kind, path)
-            if kind == "xgboost":
-                from tondo.training.package.runtimes.xgboost import rewrite
-
-                rewrite(path, file)
-            else:
-                file.write_bytes(path.read_bytes())
+            check_structure(kind, path, expected.columns)
+            _write_native(kind, path, file, expected)
         _try(open_runtime(kind, file.parent, expected.answer), expected)
         return file.read_bytes()
+
+
+def _write_native(kind: str, path: Path, file: Path, expected: Expected) -> None:
+    classes = expected.classes
+    if kind == "xgboost":
+        from tondo.training.package.runtimes.xgboost import rewrite
+
+        learner = read_booster(path)["learner"]
+        coded = {index for index, size in enumerate(expected.categories) if size}
+        if xgboost_files.category_splits(learner) - coded:
+            raise DamagedData(
+                "it splits by category, and does not say what its codes mean",
+                "Fit it on pandas categories with XGBoost 3.1 or later, which saves their names.",
+            )
+        rewrite(
+            path, file, classes if xgboost_files.scores_per_row(learner) == len(classes) else ()
+        )
+    elif kind == "lightgbm":
+        text = path.read_text("utf-8")
+        fits = lightgbm_files.field(text, "num_tree_per_iteration") == [str(len(classes))]
+        file.write_bytes(lightgbm_files.rewritten(text, classes if fits else ()).encode())
+    else:
+        file.write_bytes(path.read_bytes())
+
+
+def _checked_onnx(path: Path, folder: Path, expected: Expected) -> bytes:
+    """The model with one input, after checking its structure."""
+    from tondo.training.package.onnx_inputs import with_one_input
+
+    content = with_one_input(path.read_bytes(), expected.columns, expected.missing_texts)
+    joined = folder / path.name  # errors name the file
+    joined.write_bytes(content)
+    check_structure("onnx", joined, expected.columns)
+    return content
+
+
+def _write_onnx(path: Path, file: Path, expected: Expected) -> None:
+    from tondo.training.package.onnx_models import with_classes, with_fill, with_scores_last
+
+    answer = expected.answer
+    content = with_scores_last(_checked_onnx(path, file.parent, expected), answer)
+    if expected.fill is not None:
+        content = with_fill(content, expected.fill)
+    file.write_bytes(content)
+    row = np.zeros((1, expected.columns), np.float32)
+    width = _scores(open_runtime("onnx", file.parent, _ALL_SCORES), row).size
+    # The runtime reads the last of several scores: that of the positive class of two.
+    is_binary = answer.kind == "probability" and (width == 2 or expected.has_classes)
+    if width != (len(answer.names) or 1) and not is_binary:
+        raise _wrong_width(width, answer)
+    if expected.classes:
+        file.write_bytes(with_classes(content, expected.classes, width))
 
 
 def _refuse_unsupported(kind: str, path: Path) -> None:
@@ -147,40 +233,45 @@ def _refuse_unsupported(kind: str, path: Path) -> None:
     )
 
 
-def _refuse_categories(kind: str, path: Path) -> None:
-    """Raises DamagedData if trees split by codes whose meaning only their maker knows."""
-    splits = kind == "lightgbm" and b"\ncat_boundaries=" in path.read_bytes()
-    if kind == "xgboost":
-        booster = read_booster(path)["learner"]["gradient_booster"]
-        trees = booster.get("gbtree", booster)["model"].get("trees", ())
-        splits = any(len(tree["categories_nodes"]) for tree in trees)
-    if splits:
-        raise DamagedData(
-            "it splits by category, and does not say what its codes mean",
-            "Turn each category into a column: ref('leg:carrier') == 'UA'.",
-        )
-
-
 def _try(runtime: Runtime, expected: Expected) -> None:
-    matrix, answer = hardened(np.zeros((1, expected.columns), dtype=np.float32)), expected.answer
-    scores = runtime.predict(matrix)
+    answer, sizes = expected.answer, expected.categories
+    matrix = hardened(np.zeros((1, expected.columns), dtype=np.float32), sizes)
+    scores = _scores(runtime, matrix)
     if scores.shape != answer.shape(len(matrix)):
-        width = scores.size // len(matrix)
-        raise DamagedData(
-            f"it returns {width} numbers for a row, but an answer of {answer.kind} has "
-            f"{len(answer.names) or 1}",
-            "Set answer= of the family's model.py to what the model returns.",
-        )
-    if not np.isfinite(scores[np.isnan(matrix).any(axis=1)]).all():
+        raise _wrong_width(scores.size // len(matrix), answer)
+    is_extreme = (np.abs(matrix) > _EXTREME).any(axis=1)
+    if not np.isfinite(scores[np.isnan(matrix).any(axis=1) & ~is_extreme]).all():
         raise DamagedData(
             "its score for a row with missing values is not a number",
-            "Put the medians of the training rows in their place: --fill median",
+            "Put the medians of the training rows in their place: --fill median"
+            if expected.fill is None
+            else "Import the model that it was converted from, saved with joblib.",
         )
+
+
+def _scores(runtime: Runtime, matrix: Matrix) -> Floats:
+    try:
+        return runtime.predict(matrix)
+    except Exception as error:  # each library has errors of its own
+        if "unknown category" not in str(error).lower():
+            raise DamagedData(f"it cannot predict: {reason(error)}") from error
+        raise DamagedData(
+            "its OneHotEncoder fails for a category that is new or missing",
+            "Fit it with handle_unknown='ignore', or import the pipeline as a joblib file.",
+        ) from error
+
+
+def _wrong_width(width: int, answer: Answer) -> DamagedData:
+    return DamagedData(
+        f"it returns {width} numbers for a row, but an answer of {answer.kind} has "
+        f"{len(answer.names) or 1}",
+        "Set answer= of the family's model.py to what the model returns.",
+    )
 
 
 def _in_child(path: str, expected: str = "") -> bytes:
     """What the child process does."""
     if not expected:
-        return orjson.dumps(named(Path(path)))
+        return orjson.dumps(inspected(Path(path)))
     data = orjson.loads(expected)
     return tried(Path(path), Expected(**{**data, "answer": Answer(**data["answer"])}))

@@ -1,4 +1,4 @@
-"""Adapts ONNX models from elsewhere to what a package's runtime expects."""
+"""Adapts the outputs of ONNX models from elsewhere to what a package's runtime expects."""
 
 from __future__ import annotations
 
@@ -7,89 +7,107 @@ from typing import Any
 
 import numpy as np
 import onnx
-from google.protobuf.message import DecodeError
 from onnx import TensorProto, helper, numpy_helper
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.answer import Answer
+from tondo.training.package.onnx_inputs import graph_inputs, require_opset
 
 _ML = "ai.onnx.ml"
 _LABELS = ("classlabels_strings", "classlabels_int64s", "classlabels_ints")
-_MATRIX = "tondo_matrix"
+_FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
 
 
-def named_inputs(content: bytes) -> list[str]:
-    """The names of the columns, if each is an input; empty for any other file."""
-    try:
-        inputs = _inputs(onnx.load_model_from_string(content).graph)
-    except DecodeError:
-        return []  # the check of its structure says so
-    return [entry.name for entry in inputs] if len(inputs) > 1 else []
+def class_labels(content: bytes) -> list[Any]:
+    """The classes that a model names, in the order of its scores."""
+    return _labels(onnx.load_model_from_string(content).graph)
 
 
-def with_one_input(content: bytes) -> bytes:
-    """The model with one float32 matrix, whose columns are its inputs in their order.
-
-    Models with one input, and damaged ones, stay as they are. Raises DamagedData if an input cannot
-    hold missing values.
-    """
-    if not named_inputs(content):
-        return content
-    model = onnx.load_model_from_string(content)
-    graph, nodes = model.graph, []
-    inputs = _inputs(graph)
-    for place, column in enumerate(inputs):
-        kind = column.type.tensor_type.elem_type
-        if kind not in (TensorProto.FLOAT, TensorProto.DOUBLE):
-            raise DamagedData(
-                f"its input {column.name!r} is not a floating-point number, so no value may be "
-                "missing",
-                "Export the model with inputs of type float.",
-            )
-        index, values = f"{_MATRIX}_{place}", f"{_MATRIX}_column_{place}"
-        graph.initializer.append(helper.make_tensor(index, TensorProto.INT64, [1], [place]))
-        nodes.append(helper.make_node("Gather", [_MATRIX, index], [values], axis=1))
-        nodes.append(helper.make_node("Cast", [values], [column.name], to=kind))
-    others = [entry for entry in graph.input if entry not in inputs]
-    matrix = helper.make_tensor_value_info(_MATRIX, TensorProto.FLOAT, [None, len(inputs)])
-    nodes.extend(graph.node)
-    del graph.input[:], graph.node[:]
-    graph.input.extend([matrix, *others])
-    graph.node.extend(nodes)
-    if not any(used.domain in ("", "ai.onnx") for used in model.opset_import):
-        model.opset_import.append(helper.make_opsetid("", 15))
-    return bytes(model.SerializeToString())
-
-
-def _inputs(graph: Any) -> list[Any]:
-    constant = {tensor.name for tensor in graph.initializer}
-    return [entry for entry in graph.input if entry.name not in constant]
-
-
-def adapted(content: bytes, answer: Answer, fill: Sequence[float] | None = None) -> bytes:
-    """The model with its scores as a matrix whose columns are in the order of the answer.
-
-    ``fill`` has a value for each input that takes the place of missing ones. Raises DamagedData if
-    the model knows other classes than the answer.
-    """
-    model = onnx.load_model_from_string(content)
-    labels = _class_names(model.graph)
-    _remove_maps(model.graph)
-    if answer.kind == "classes" and labels:
-        _reorder(model.graph, labels, answer.names)
-    if fill is not None:
-        _impute(model, fill)
-    return bytes(model.SerializeToString())
-
-
-def _class_names(graph: Any) -> list[str]:
-    """The classes that the last node with class labels names, in the order of its scores."""
+def _labels(graph: Any) -> list[Any]:
+    """The classes of the last node that names some, or that looks up the most probable one."""
+    constants = {tensor.name: tensor for tensor in graph.initializer}
+    winners = {node.output[0] for node in graph.node if node.op_type == "ArgMax"}
     for node in reversed(graph.node):
         for attribute in node.attribute:
             if attribute.name in _LABELS:
-                texts = [text.decode() for text in attribute.strings]
-                return texts or [str(number) for number in attribute.ints]
+                return [text.decode() for text in attribute.strings] or list(attribute.ints)
+        is_lookup = node.op_type in ("ArrayFeatureExtractor", "Gather") and len(node.input) == 2
+        if is_lookup and node.input[0] in constants and node.input[1] in winners:
+            return list(numpy_helper.to_array(constants[node.input[0]]).ravel().tolist())
     return []
+
+
+def with_scores_last(content: bytes, answer: Answer) -> bytes:
+    """The model with its scores as a tensor in its last output, which is what runtimes read.
+
+    Raises DamagedData if it returns classes, but not their probabilities.
+    """
+    model = onnx.load_model_from_string(content)
+    graph, labels = model.graph, [str(label) for label in _labels(model.graph)]
+    _remove_maps(graph)
+    floats = [each.name for each in graph.output if each.type.tensor_type.elem_type in _FLOATS]
+    # With zipmap="columns", skl2onnx names an output for each class by its type and its label.
+    by_class = [name for label in labels for name in floats if name[1:] == label]
+    by_name = [name for name in answer.names if name in floats and answer.kind == "values"]
+    probabilities = [name for name in floats if "prob" in name.lower()]
+    wants_probabilities = answer.kind in ("probability", "classes")
+    if by_name and len(by_name) == len(answer.names):
+        _append_joined(model, by_name)
+    elif by_class and len(by_class) == len(labels):
+        _append_joined(model, by_class)
+    elif floats:
+        is_named = wants_probabilities and probabilities
+        scores = (
+            probabilities[-1] if is_named else "variable" if "variable" in floats else floats[-1]
+        )
+        outputs = sorted(graph.output, key=lambda output: output.name == scores)
+        del graph.output[:]
+        graph.output.extend(outputs)
+    elif wants_probabilities:
+        raise DamagedData(
+            "it returns classes, but not their probabilities",
+            "Export it with an output of probabilities.",
+        )
+    return bytes(model.SerializeToString())
+
+
+def with_classes(content: bytes, indexes: Sequence[int], width: int) -> bytes:
+    """The model with only these of its ``width`` scores, in this order.
+
+    A single score is the probability of class 1. Raises DamagedData if a score does not exist.
+    """
+    if list(indexes) == ([*range(width)] if len(indexes) > 1 else [max(width - 1, 1)]):
+        return content
+    model = onnx.load_model_from_string(content)
+    graph = model.graph
+    scores = _append(model, "Cast", [graph.output[-1].name], to=TensorProto.FLOAT)
+    if width == 1 and list(indexes) == [0]:
+        _append(model, "Sub", [_constant(graph, np.array(1, np.float32)), scores])
+    elif max(indexes) < width:
+        _append(model, "Gather", [scores, _constant(graph, np.array(indexes, np.int64))], axis=1)
+    else:
+        raise DamagedData(
+            f"it returns {width} numbers for a row, but has {max(indexes) + 1} or more classes",
+            "Export it with an output of probabilities.",
+        )
+    return bytes(model.SerializeToString())
+
+
+def with_fill(content: bytes, fill: Sequence[float]) -> bytes:
+    """The model with a first node that replaces the missing values of each column."""
+    model = onnx.load_model_from_string(content)
+    graph = model.graph
+    (matrix,) = (entry.name for entry in graph_inputs(graph))
+    for node in graph.node:
+        for place, name in enumerate(node.input):
+            if name == matrix:
+                node.input[place] = "tondo_filled"
+    values = {"imputed_value_floats": list(map(float, fill)), "replaced_value_float": float("nan")}
+    imputer = helper.make_node("Imputer", [matrix], ["tondo_filled"], domain=_ML, **values)
+    graph.node.insert(0, imputer)
+    if all(used.domain != _ML for used in model.opset_import):
+        model.opset_import.append(helper.make_opsetid(_ML, 1))
+    return bytes(model.SerializeToString())
 
 
 def _remove_maps(graph: Any) -> None:
@@ -101,36 +119,27 @@ def _remove_maps(graph: Any) -> None:
                 output.CopyFrom(_floats(node.input[0]))
 
 
+def _append_joined(model: Any, outputs: Sequence[str]) -> None:
+    """Adds an output with these outputs as its columns."""
+    column = _constant(model.graph, np.array([-1, 1], np.int64))
+    floats = [_append(model, "Cast", [name], to=TensorProto.FLOAT) for name in outputs]
+    _append(model, "Concat", [_append(model, "Reshape", [name, column]) for name in floats], axis=1)
+
+
+def _append(model: Any, operator: str, inputs: Sequence[str], **attributes: Any) -> str:
+    """Adds a node whose result replaces the last output, and returns the name of that result."""
+    name = f"tondo_scores_{len(model.graph.node)}"
+    model.graph.node.append(helper.make_node(operator, list(inputs), [name], **attributes))
+    model.graph.output[-1].CopyFrom(_floats(name))
+    require_opset(model)
+    return name
+
+
+def _constant(graph: Any, values: Any) -> str:
+    name = f"tondo_constant_{len(graph.initializer)}"
+    graph.initializer.append(numpy_helper.from_array(values, name))
+    return name
+
+
 def _floats(name: str) -> Any:
-    return helper.make_tensor_value_info(name, TensorProto.FLOAT, [None, None])
-
-
-def _reorder(graph: Any, labels: Sequence[str], names: Sequence[str]) -> None:
-    if sorted(labels) != sorted(names):
-        raise DamagedData(
-            f"it knows the classes {', '.join(labels)}, but the training rows have "
-            f"{', '.join(names)}",
-            "Check the label of the family's spine, and its training rows.",
-        )
-    places = np.array([labels.index(name) for name in names], dtype=np.int64)
-    graph.initializer.append(numpy_helper.from_array(places, "tondo_places"))
-    scores = graph.output[-1].name
-    graph.node.append(
-        helper.make_node("Gather", [scores, "tondo_places"], ["tondo_scores"], axis=1)
-    )
-    graph.output[-1].CopyFrom(_floats("tondo_scores"))
-
-
-def _impute(model: Any, fill: Sequence[float]) -> None:
-    """Puts a node before all others that replaces missing values."""
-    graph = model.graph
-    (matrix,) = (entry.name for entry in _inputs(graph))
-    for node in graph.node:
-        for place, name in enumerate(node.input):
-            if name == matrix:
-                node.input[place] = "tondo_filled"
-    values = {"imputed_value_floats": list(map(float, fill)), "replaced_value_float": float("nan")}
-    imputer = helper.make_node("Imputer", [matrix], ["tondo_filled"], domain=_ML, **values)
-    graph.node.insert(0, imputer)
-    if all(used.domain != _ML for used in model.opset_import):
-        model.opset_import.append(helper.make_opsetid(_ML, 1))
+    return helper.make_tensor_value_info(name, TensorProto.FLOAT, None)

@@ -12,7 +12,8 @@ from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.manifest import Parity
 from tondo.training.package.runtimes import FILES, lightgbm_trees, open_runtime, xgboost_trees
-from tondo.training.package.runtimes.flattening import flatten
+from tondo.training.package.runtimes.flattening import Forest, flatten
+from tondo.training.package.structure.forest import LEAF
 from tondo.training.package.structure.ubjson import read_ubjson
 
 TOLERANCE = 1e-6
@@ -43,6 +44,7 @@ def decide_parity(
         trees.write_bytes(flatten(forest, matrix.shape[1]))
     except DamagedData as error:
         return Parity(kind, 0, None, error.what)
+    matrix = np.concatenate([matrix, _at_thresholds(forest, samples, sizes)])
     native, scores = (open_runtime(each, folder).predict(matrix) for each in (kind, "trees"))
     largest = difference(native, scores, forest.transform)
     if largest <= TOLERANCE:
@@ -92,7 +94,8 @@ def hardened(samples: Matrix, categories: Sequence[int] = ()) -> Matrix:
     Columns with categories only have codes of those.
     """
     random = np.random.default_rng(0)
-    rows = np.resize(samples, (_HARD_ROWS, samples.shape[1])).copy()
+    count = max([_HARD_ROWS, *(size + 1 for size in categories)])
+    rows = np.resize(samples, (count, samples.shape[1])).copy()
     for column in rows.T:
         random.shuffle(column)
     rows[random.random(rows.shape) < 0.2] = np.nan
@@ -103,3 +106,15 @@ def hardened(samples: Matrix, categories: Sequence[int] = ()) -> Matrix:
             rows[:, place] = np.resize(np.append(np.arange(size), np.nan), len(rows))
             constant[:, place] = np.nan
     return np.concatenate([samples, rows, constant])
+
+
+def _at_thresholds(forest: Forest, samples: Matrix, categories: Sequence[int]) -> Matrix:
+    """Samples in which one number is at the threshold of a split, or just below it."""
+    nodes = np.flatnonzero((forest.left != LEAF) & np.isfinite(forest.split))
+    nodes = nodes[(np.asarray(categories)[forest.column[nodes]] == 0)]
+    nodes = np.random.default_rng(0).permutation(nodes)[:_HARD_ROWS]
+    at = forest.split[nodes]
+    values = np.append(at, np.nextafter(at, np.float32(-np.inf)))
+    rows = np.resize(samples, (len(values), samples.shape[1])).copy()
+    rows[np.arange(len(values)), np.tile(forest.column[nodes], 2)] = values
+    return rows

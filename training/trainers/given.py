@@ -1,49 +1,314 @@
-"""Puts an imported model in the place of a trainer, so that it is evaluated like any other."""
+"""Makes a model of a file from elsewhere, so that it is evaluated like any other."""
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
 
 import numpy as np
+import pyarrow as pa
 
 from tondo.features.errors import BadInput
-from tondo.training.dataset import read_rows
-from tondo.training.package.arrays import Matrix
-from tondo.training.package.intake import Expected, take_in
-from tondo.training.progress import Report
-from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
+from tondo.training.dataset import Dataset
+from tondo.training.package import lightgbm_files, xgboost_files
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.class_matching import (
+    ClassMatch,
+    ClassOptions,
+    confirm_match,
+    match_classes,
+)
+from tondo.training.package.columns import (
+    MatrixColumn,
+    category_sizes,
+    compile_table,
+    input_names,
+    matrix_of_columns,
+)
+from tondo.training.package.file_columns import listed
+from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
+from tondo.training.package.intake import KINDS, Expected, GivenModel, take_in
+from tondo.training.package.parity import FLOAT32_TOLERANCE
+from tondo.training.package.runtimes import FILES, open_runtime
+from tondo.training.package.structure import read_booster
+from tondo.training.trainers.port import FittedModel
 
 MEDIAN = "median"
+_ROUNDING_SHARE = 0.001
+"""The share of rows that rounding to float32 may move across a split, as it does by chance."""
+_MISSING_TEXTS = ("nan", "None", "<NA>")
+"""What skl2onnx calls the category of missing texts."""
 
 
-class GivenTrainer(Trainer):
-    """Returns a model that was trained elsewhere."""
+@dataclass(frozen=True, slots=True, eq=False)
+class ImportOptions:
+    """What the importer says about a model.
 
-    def __init__(self, file: Path, expected: Expected | None = None, fill: str = "") -> None:
-        """Raises DamagedData for a damaged file: now if it is ``expected``, else in ``fit``.
+    ``fill`` is a number, or "median" of the training rows, that takes the place of missing values.
+    """
 
-        ``fill`` is a number, or "median" of the training rows, that takes the place of missing
-        values.
-        """
-        self._file = file
-        self._fill = fill
-        self._model = None if expected is None or fill else take_in(file, expected)
-
-    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
-        model = self._model
-        if model is None:
-            rows = read_rows(job.train).matrix
-            fill = _values(self._fill, rows) if self._fill else None
-            model = take_in(self._file, Expected(rows.shape[1], job.answer, fill))
-        return FittedModel(model.content, 0, {}, 0.0, model.framework, "")
+    fill: str = ""
+    classes: ClassOptions = field(default_factory=ClassOptions)
 
 
-def _values(fill: str, rows: Matrix) -> tuple[float, ...]:
-    """The value for each column in the place of missing ones; 0 for the median of none."""
+@dataclass(frozen=True, slots=True, eq=False)
+class _Reading:
+    """How a file reads the family's columns, the classes that it names, and remarks about it."""
+
+    columns: tuple[MatrixColumn, ...]
+    classes: Sequence[Any] = ()
+    remarks: Sequence[str] = ()
+    missing_texts: dict[str, str] | None = None
+    whole_numbers: Sequence[int] = ()
+
+
+def family_rows(dataset: Dataset) -> FamilyRows:
+    """The rows of all splits."""
+    return FamilyRows(dataset.plan, pa.concat_tables(s.table for s in dataset.splits().values()))
+
+
+def file_model(
+    file: Path,
+    dataset: Dataset,
+    options: ImportOptions,
+    *,
+    classes: Sequence[Any] = (),
+    load: Callable[[Path, Expected], GivenModel] = take_in,
+) -> FittedModel:
+    """The model of a file that ``inputs_of`` has checked, whose inputs are the dataset's columns.
+
+    ``classes`` are the model's, if it comes from an estimator that names them. Raises BadInput if
+    it does not fit the family, and DamagedData if it is damaged.
+    """
+    kind, answer, rows = KINDS[file.suffix.lower()], dataset.answer, family_rows(dataset)
+    reading = _READERS[kind](file, dataset, rows, options)
+    columns, classes = reading.columns, classes or reading.classes
+    match = match_classes(classes, answer, options.classes)
+    if kind == "torch":
+        match = _without_reordering(match, answer)
+    prepare = compile_table(dataset.plan, columns)
+    fill = _fill(options.fill, prepare(dataset.train.table), reading) if options.fill else None
+    expected = Expected(
+        columns=len(input_names(columns)),
+        answer=answer,
+        fill=fill,
+        categories=category_sizes(columns),
+        classes=match.indexes if match else (),
+        has_classes=bool(classes),
+        missing_texts=reading.missing_texts,
+    )
+    model = load(file, expected)
+    scores = _scores(model, answer, prepare(dataset.validate.table))
+    remarks = [*reading.remarks, confirm_match(match, answer, scores, dataset.validate.label)]
+    if kind == "onnx":
+        remarks.append(_check_onnx_precision(file, dataset, columns, expected))
+    remark = "; ".join(filter(None, remarks))
+    return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns, remark=remark)
+
+
+def _without_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch | None:
+    if match and match.indexes != (tuple(range(len(answer.names))) or (1,)):
+        raise BadInput(
+            "the classes of a PyTorch file cannot be reordered",
+            "Export the network as ONNX, and import that with the same options.",
+        )
+    return match
+
+
+def _scores(model: GivenModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
+    with TemporaryDirectory() as folder:
+        Path(folder, FILES[model.framework]).write_bytes(model.content)
+        return open_runtime(model.framework, Path(folder), answer).predict(matrix)  # type: ignore[arg-type]
+
+
+def _by_input(columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
+    """The column of each input; a list fills several."""
+    return [column for column in columns for _ in input_names([column])]
+
+
+def _typed(
+    columns: Sequence[MatrixColumn], categories: dict[int, list[Any]], rows: FamilyRows
+) -> tuple[MatrixColumn, ...]:
+    """The columns as numbers, except for the inputs that have categories."""
+    inputs = _by_input(columns)
+    known = {inputs[index].name: values for index, values in categories.items()}
+    return tuple(
+        as_categories(column, known[column.name], rows)
+        if column.name in known
+        else as_numbers(column, rows)
+        for column in columns
+    )
+
+
+def _check_count(count: int, columns: Sequence[MatrixColumn]) -> None:
+    names = input_names(columns)
+    if count != len(names):
+        raise BadInput(
+            f"the model reads {count} columns, not the {len(names)} of the family: {listed(names)}",
+            "Declare the columns that it reads as columns= in model.py, in its order.",
+        )
+
+
+def _check_levels(levels: Sequence[float], answer: Answer) -> None:
+    family = [float(name) for name in answer.names] if answer.kind == "quantiles" else []
+    if levels and family and np.round(sorted(levels), 6).tolist() != sorted(family):
+        raise BadInput(
+            f"the model predicts the quantiles {listed(f'{level:g}' for level in levels)}, but "
+            f"the family has {listed(answer.names)}",
+            "Set quantiles= in model.py to those of the model.",
+        )
+
+
+def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows, _: ImportOptions) -> _Reading:
+    learner, inputs = read_booster(file)["learner"], _by_input(dataset.columns)
+    _check_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
+    _check_levels(xgboost_files.quantile_levels(learner), dataset.answer)
+    categories = xgboost_files.stored_categories(learner, lambda at: rows.distinct(inputs[at]))
+    attributes, remarks = learner.get("attributes", {}), []
+    if "best_iteration" in attributes and "scikit_learn" not in attributes:
+        remarks.append(
+            f"it stopped early, and predicts with the rounds up to {attributes['best_iteration']}; "
+            "to use all rounds, as Booster.predict does, save it with joblib"
+        )
+    return _Reading(_typed(dataset.columns, categories, rows), remarks=remarks)
+
+
+def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows, _: ImportOptions) -> _Reading:
+    text = file.read_text("utf-8")
+    _check_count(len(lightgbm_files.field(text, "feature_names")), dataset.columns)
+    _check_levels(lightgbm_files.quantile_levels(text), dataset.answer)
+    categories = lightgbm_files.stored_categories(text, _by_input(dataset.columns), rows)
+    columns = _typed(dataset.columns, categories, rows)
+    inputs, is_moved = _by_input(columns), np.zeros(len(rows.table), bool)
+    matrix, moved = _exact_matrix(columns, rows), []
+    for index, thresholds in lightgbm_files.split_thresholds(text).items():
+        values = matrix[:, index]
+        is_wrong = _crosses(values, thresholds)
+        is_whole = rows.dtype(inputs[index]) == "int"
+        if is_whole and _crosses(np.floor(thresholds) + 1, thresholds).any():
+            raise _too_precise([inputs[index].name])
+        if is_wrong.any():
+            is_moved |= is_wrong
+            moved.append(inputs[index].name)
+    return _Reading(columns, remarks=[_rounding_remark(is_moved, moved)])
+
+
+def _crosses(values: Floats, thresholds: Floats) -> Any:
+    """Which values are above a threshold, but not when both are rounded to float32."""
+    with np.errstate(over="ignore"):
+        rounded = np.searchsorted(thresholds.astype(np.float32), values.astype(np.float32))
+    return rounded != np.searchsorted(thresholds, values)
+
+
+def _exact_matrix(columns: Sequence[MatrixColumn], rows: FamilyRows) -> Floats:
+    return matrix_of_columns(columns, [rows.values(column) for column in columns])
+
+
+def _rounding_remark(differs: Any, names: Sequence[str]) -> str:
+    """A remark on the rows that float32 changes. Raises BadInput if that is more than chance."""
+    count = int(differs.sum())
+    if count > max(1, _ROUNDING_SHARE * len(differs)):
+        raise _too_precise(names)
+    what = (
+        f"rounding its inputs to float32 can change the scores of {count} of {len(differs):,} rows"
+    )
+    return what if count else ""
+
+
+def _too_precise(names: Sequence[str]) -> BadInput:
+    return BadInput(
+        f"the model needs more digits of {listed(names)} than float32 has, in which model files "
+        "are served",
+        "Save the fitted model with joblib and import that file, which is served with float64.",
+    )
+
+
+def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows, options: ImportOptions) -> _Reading:
+    from tondo.training.package.onnx_inputs import input_columns
+    from tondo.training.package.onnx_models import class_labels
+
+    content, family = file.read_bytes(), _by_input(dataset.columns)
+    inputs = input_columns(content, len(family))
+    _check_count(len(inputs), dataset.columns)
+    whole = [index for index, each in enumerate(inputs) if each.is_whole]
+    if whole and not options.fill:
+        raise BadInput(
+            f"the model reads {listed(inputs[index].name for index in whole)} as integers or "
+            "bools, which cannot be missing",
+            "Say what it reads in place of missing values: --fill median",
+        )
+    columns, missing, remarks = {}, {}, []
+    for each, column in zip(inputs, family, strict=True):
+        if each.texts is None:
+            columns[column.name] = as_numbers(column, rows)
+            continue
+        present = set(rows.distinct(column))
+        names = [name for name in _MISSING_TEXTS if name in each.texts and name not in present]
+        converted = as_categories(column, each.texts, rows)
+        columns[column.name] = replace(
+            converted, categories=(*(converted.categories or ()), each.categories[-1])
+        )
+        if names:
+            missing[each.name] = names[0]
+            remarks.append(f"a missing {each.name} is read as its category {names[0]!r}")
+    return _Reading(tuple(columns.values()), class_labels(content), remarks, missing, whole)
+
+
+def _check_onnx_precision(
+    file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], expected: Expected
+) -> str:
+    """Compares a model of doubles or integers on validation rows as they are, and in float32."""
+    from tondo.training.package.onnx_inputs import input_columns, with_one_input
+    from tondo.training.package.onnx_models import with_scores_last
+
+    content = file.read_bytes()
+    inputs = input_columns(content, expected.columns)
+    exact = _exact_matrix(columns, FamilyRows(dataset.plan, dataset.validate.table))
+    if expected.fill is not None:
+        exact = np.where(np.isnan(exact), np.array(expected.fill, np.float32), exact)
+    with np.errstate(over="ignore"):
+        rounded = exact.astype(np.float32).astype(np.float64)
+    is_changed = ((rounded != exact) & ~np.isnan(exact)).any(axis=0)
+    names = [each.name for each, is_so in zip(inputs, is_changed, strict=True) if is_so]
+    names = [each.name for each in inputs if each.name in names and not each.is_float32]
+    if not names:
+        return ""
+    joined = with_one_input(content, expected.columns, expected.missing_texts, is_exact=True)
+    model = GivenModel("onnx", with_scores_last(joined, dataset.answer))
+    right, served = (_scores(model, dataset.answer, matrix) for matrix in (exact, rounded))
+    differs = np.abs(right - served) > FLOAT32_TOLERANCE * np.maximum(1.0, np.abs(right))
+    return _rounding_remark(differs.reshape(len(exact), -1).any(axis=1), names)
+
+
+def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows, _: ImportOptions) -> _Reading:
+    return _Reading(dataset.columns)
+
+
+_READERS = {
+    "lightgbm": _read_lightgbm,
+    "onnx": _read_onnx,
+    "torch": _read_torch,
+    "xgboost": _read_xgboost,
+}
+
+
+def _fill(fill: str, rows: Matrix, reading: _Reading) -> tuple[float, ...]:
+    """The value for each input in the place of missing ones; 0 for the median of none."""
     if fill == MEDIAN:
         known = (column[~np.isnan(column)] for column in rows.T)
-        return tuple(float(np.median(values)) if values.size else 0.0 for values in known)
-    try:
-        return tuple(float(fill) for _ in rows.T)
-    except ValueError:
-        raise BadInput(f"--fill={fill} is neither a number nor median") from None
+        values = [float(np.median(each)) if each.size else 0.0 for each in known]
+    else:
+        try:
+            values = [float(fill)] * rows.shape[1]
+        except ValueError:
+            what = f"--fill={fill} is neither a number nor median"
+            raise BadInput(what, "Write --fill median, or --fill 0.") from None
+    for index in reading.whole_numbers:
+        values[index] = float(np.trunc(values[index]))
+    # A missing text has the code after the last category.
+    sizes = category_sizes(reading.columns)
+    return tuple(float(size) or value for size, value in zip(sizes, values, strict=True))

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
-from dataclasses import replace
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -14,17 +15,24 @@ import numpy as np
 import orjson
 
 from tondo.features.durations import SECOND
-from tondo.features.errors import DamagedData
+from tondo.features.errors import BadInput, DamagedData
 from tondo.training.errors import TrainingError
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import OTHER, category_codes, compile_table
+from tondo.training.package.columns import OTHER, category_codes, input_names
+from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code import estimator as served
-from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.package.reasons import reason
-from tondo.training.package.runtimes import FILES, open_runtime
-from tondo.training.package.structure import check_structure
+from tondo.training.trainers.estimators.forms import (
+    Form,
+    encoder_categories,
+    notable_values,
+    split_thresholds,
+)
 from tondo.training.trainers.estimators.gaps import filled, needed_numbers
-from tondo.training.trainers.estimators.graph import Graph, NotConvertible, converted, graph_of
+from tondo.training.trainers.estimators.graph import NotConvertible, converted, graph_of
+from tondo.training.trainers.estimators.probes import ProbedColumn
+from tondo.training.trainers.estimators.readers import Reader, input_names_of, readers_of
+from tondo.training.trainers.estimators.reference import NoAnswer, Reference, check_equal
 from tondo.training.trainers.own_code import packed_code
 from tondo.training.trainers.port import FittedModel
 
@@ -33,6 +41,23 @@ if TYPE_CHECKING:
 
 _MEMORY, _TIME_LIMIT = 4_000_000_000, 30 * SECOND
 _MOST_TEXTS = 10_000
+_HINT = "If inputs have missing values, replace them first: make_pipeline(SimpleImputer(), …)."
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Usage:
+    """How to call a fitted estimator.
+
+    It reads a data frame if it ``is_named``, whose columns have these ``forms``, and otherwise a
+    matrix of ``dtype``. ``classes`` are the indexes of the probabilities that the family returns,
+    None for other answers. ``readers`` are its parts that get the columns.
+    """
+
+    is_named: bool
+    classes: Sequence[int] | None
+    readers: Sequence[Reader]
+    forms: Mapping[str, Form] = field(default_factory=dict)
+    dtype: str = "float32"
 
 
 def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
@@ -44,41 +69,78 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
     scikit-learn does, in a process of its own. Raises TrainingError if it cannot be trained.
     """
     started, train, name = time.perf_counter(), dataset.train, type(estimator).__name__
-    rows = dataset.frame("train") if _has_names(estimator) else train.matrix
-    label = train.label.astype(np.int64) if _is_classifier(dataset) else train.label
+    is_named, answer = _has_names(estimator), dataset.answer
+    is_classifier = answer.kind in ("probability", "classes")
+    rows = dataset.frame("train") if is_named else train.matrix
     try:
-        estimator.fit(rows, label)
+        estimator.fit(rows, train.label.astype(np.int64) if is_classifier else train.label)
     except ValueError as error:
         raise TrainingError(f"{name} cannot learn these rows: {reason(error)}", _HINT) from None
-    fitted = model_of(estimator, dataset)
+    if is_classifier:
+        check_probabilities(estimator)
+    classes = (range(len(answer.names)) or [1]) if is_classifier else None
+    names = (input_names_of(estimator) or list(rows)) if is_named else input_names(dataset.columns)
+    fitted = model_of(estimator, dataset, Usage(is_named, classes, readers_of(estimator, names)))
     return replace(fitted, seconds=time.perf_counter() - started)
 
 
-def model_of(estimator: Any, dataset: Dataset) -> FittedModel:
-    """The model of a fitted estimator, which serves it as ONNX or with scikit-learn."""
+def check_probabilities(estimator: Any) -> None:
+    """Raises BadInput if an estimator cannot return probabilities."""
+    if not hasattr(estimator, "predict_proba"):
+        last = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
+        raise BadInput(
+            f"the family answers with probabilities, but {type(last).__name__} has no "
+            "predict_proba",
+            "Wrap a classifier in CalibratedClassifierCV. For a regressor, set answer='value' in "
+            "model.py.",
+        )
+
+
+def model_of(
+    estimator: Any, dataset: Dataset, usage: Usage, native: Callable[[], FittedModel] | None = None
+) -> FittedModel:
+    """The model of a fitted estimator, in the fastest form that gives the same answers.
+
+    That is the library's own model file if ``native`` makes one, ONNX, or else the estimator in a
+    process of its own. Raises BadInput if it has no answer for the family's rows.
+    """
     import sklearn
 
-    is_named, answer = _has_names(estimator), partial(_answers, estimator, dataset)
-    if needed := needed_numbers(dataset, is_named, answer):
+    if not usage.is_named:
+        whole = tuple(replace(column, length=None) for column in dataset.columns)
+        dataset = replace(dataset, inputs=whole)
+    reference = Reference(estimator, _about(dataset, usage))
+    if needed := needed_numbers(dataset, reference, encoder_categories(usage.readers)):
         dataset = filled(dataset, needed)
-    expected = answer(dataset.frame("validate") if is_named else dataset.validate.matrix)
-    try:
-        fitted = (_by_names if is_named else _by_places)(estimator, dataset, expected)
-    except (NotConvertible, DamagedData) as error:
-        fitted = _with_sklearn(estimator, dataset, is_named, error.what)
+    expected = _answers(reference, dataset, "validate")
+    columns, why = _probed(dataset, usage, needed), ""
+    for convert in filter(None, (native, partial(_as_onnx, estimator, dataset, usage, columns))):
+        try:
+            fitted = convert()
+            check_equal(fitted, reference, dataset, expected, columns)
+        except (BadInput, DamagedData) as error:
+            why = why or error.what
+        else:
+            break
+    else:
+        for part in ("train", "test"):
+            _answers(reference, dataset, part)
+        fitted = _with_sklearn(reference, dataset, why)
+    remarks = (fitted.remark, _remark(type(estimator).__name__, needed))
     return replace(
         fitted,
         framework_version=f"scikit-learn {sklearn.__version__}",
         expected=expected,
-        remark=_remark(type(estimator).__name__, needed) if needed else "",
+        remark="; ".join(filter(None, remarks)),
     )
 
 
-def _remark(kind: str, needed: Iterable[str]) -> str:
-    return (
+def _remark(kind: str, needed: Collection[str]) -> str:
+    remark = (
         f"{kind} has no answer without {', '.join(needed)}: where a number is missing, the median "
         "of the training rows takes its place"
     )
+    return remark if needed else ""
 
 
 def _has_names(estimator: Any) -> bool:
@@ -97,90 +159,115 @@ def _has_names(estimator: Any) -> bool:
     )
 
 
-def _is_classifier(dataset: Dataset) -> bool:
-    return dataset.answer.kind in ("probability", "classes")
-
-
-def _answers(estimator: Any, dataset: Dataset, rows: Any) -> Floats:
-    """Its own answers for a data frame or a matrix."""
-    if not _is_classifier(dataset):
-        return np.asarray(estimator.predict(rows), np.float64)
-    scores = np.asarray(estimator.predict_proba(rows), np.float64)
-    return scores[:, 1] if dataset.answer.is_single else scores
-
-
-def _by_places(estimator: Any, dataset: Dataset, expected: Floats) -> FittedModel:
-    model = converted(estimator, dataset.train.matrix.shape[1]).SerializeToString()
-    _check_equal(model, dataset, dataset.validate.matrix, expected)
-    return replace(_fitted(model), columns=dataset.columns)
-
-
-def _by_names(estimator: Any, dataset: Dataset, expected: Floats) -> FittedModel:
-    frame = dataset.frame("train")
-    texts = {
-        column.name: _texts(frame[column.name])
-        for column in dataset.inputs
-        if frame[column.name].dtype.kind not in "fiub"
+def _about(dataset: Dataset, usage: Usage) -> dict[str, Any]:
+    """The usage as data, for the model's own process."""
+    known = category_codes(dataset.columns)
+    codes = {column.name: (known.get(column.name), column.length) for column in dataset.columns}
+    return {
+        "classes": None if usage.classes is None else list(usage.classes),
+        "codes": None if usage.is_named else codes,
+        "dtype": usage.dtype,
+        "forms": dict(usage.forms),
     }
-    graph = graph_of(estimator, frame, texts)
-    columns = _columns_of(graph, dataset)
-    matrix = compile_table(dataset.plan, columns)(dataset.validate.table)
-    _check_equal(graph.model, dataset, matrix, expected)
-    return replace(_fitted(graph.model), columns=columns)
 
 
-def _texts(values: Any) -> list[str]:
-    texts = sorted({text for text in values if isinstance(text, str)})
+def _answers(reference: Reference, dataset: Dataset, part: str) -> Floats:
+    """Its answers for a split. Raises BadInput unless it has the family's answer for each row."""
+    name, answer, rows = type(reference.estimator).__name__, dataset.answer, dataset.frame(part)
+    try:
+        scores = reference.answers(rows)
+    except NoAnswer as error:
+        is_unknown = "unknown categor" in error.what
+        raise BadInput(
+            f"{name} cannot predict the family's rows: {error.what}",
+            "Fit its encoder with handle_unknown='ignore', or 'use_encoded_value' for an "
+            "OrdinalEncoder."
+            if is_unknown
+            else "Compute its inputs as it was fitted on them, with columns= in model.py, or "
+            "prepare them in a class of your own: see custom_model.",
+        ) from error
+    if scores.shape != answer.shape(len(rows)):
+        raise BadInput(
+            f"{name} returns {scores.size // len(rows)} numbers for a row, but an answer of "
+            f"{answer.kind} has {len(answer.names) or 1}",
+            "Set answer= of the family's model.py to what the model returns.",
+        )
+    if not np.isfinite(scores).all():
+        raise BadInput(
+            f"{name} returns NaN or infinity for some of the family's rows",
+            "Check that its steps can handle the range of each column, and missing values.",
+        )
+    return scores
+
+
+def _probed(dataset: Dataset, usage: Usage, needed: Collection[str]) -> dict[str, ProbedColumn]:
+    """What is worth trying in each column."""
+    rows = FamilyRows(dataset.plan, dataset.train.table)
+    notable, thresholds = notable_values(usage.readers), split_thresholds(usage.readers)
+    columns = {}
+    for column in dataset.inputs:
+        name, texts = column.name, usage.forms.get(column.name, {}).get("texts")
+        known = texts or [*notable.get(name, ()), *(column.categories or ())]
+        dtype = rows.dtype(column)
+        columns[name] = ProbedColumn(dtype, known, thresholds.get(name, ()), name in needed)
+    return columns
+
+
+def _as_onnx(
+    estimator: Any, dataset: Dataset, usage: Usage, probed: Mapping[str, ProbedColumn]
+) -> FittedModel:
+    from tondo.training.package.onnx_models import with_classes
+
+    columns = dataset.columns
+    if usage.is_named:
+        frame = dataset.frame("train")
+        texts = {
+            name: _texts(frame[name], probed[name].known)
+            for name in frame
+            if frame[name].dtype.kind not in "fiub"
+        }
+        try:
+            graph = graph_of(estimator, frame, texts, partial(served.typed, forms=usage.forms))
+        except NotConvertible:
+            raise
+        except Exception as error:  # its transformers, and ONNX's checker, can raise anything
+            raise NotConvertible(f"it has no ONNX equivalent: {reason(error)}") from error
+        model, inputs = graph.model, {column.name: column for column in dataset.inputs}
+        columns = tuple(
+            replace(inputs[name], categories=None if known is None else (*known, OTHER))
+            for name, known in graph.columns.items()
+        )
+    else:
+        model = converted(estimator, len(input_names(columns))).SerializeToString()
+    if usage.classes is not None:
+        with suppress(AttributeError):  # without classes_, its scores stay in their order
+            model = with_classes(model, usage.classes, len(estimator.classes_))
+    return FittedModel(model, 0, {}, 0.0, "onnx", "", columns=columns)
+
+
+def _texts(values: Any, known: Sequence[Any]) -> list[str]:
+    """The texts of the training rows, and those that the estimator knows from elsewhere."""
+    texts = sorted({text for text in (*values, *known) if isinstance(text, str)})
     if len(texts) > _MOST_TEXTS or any(isinstance(value, list) for value in values[:1]):
         raise NotConvertible(f"{values.name} has too many texts, or lists")
     return texts
 
 
-def _columns_of(graph: Graph, dataset: Dataset) -> Any:
-    known = {column.name: column for column in dataset.inputs}
-    return tuple(
-        replace(known[name], categories=None if texts is None else (*texts, OTHER))
-        for name, texts in graph.columns.items()
-    )
-
-
-def _check_equal(model: bytes, dataset: Dataset, matrix: Any, expected: Floats) -> None:
-    """Raises NotConvertible unless ONNX answers as the estimator, and DamagedData if it may not."""
-    with TemporaryDirectory() as place:
-        file = Path(place, FILES["onnx"])
-        file.write_bytes(model)
-        check_structure("onnx", file, matrix.shape[1])
-        scores = open_runtime("onnx", Path(place), dataset.answer).predict(matrix)
-    largest = difference(expected, scores)
-    if largest > FLOAT32_TOLERANCE:
-        raise NotConvertible(f"its answers differ by {largest:.2g} in ONNX")
-
-
-def _fitted(model: bytes) -> FittedModel:
-    return FittedModel(model, 0, {}, 0.0, "onnx", "")
-
-
-def _with_sklearn(estimator: Any, dataset: Dataset, is_named: bool, why: str) -> FittedModel:
+def _with_sklearn(reference: Reference, dataset: Dataset, why: str) -> FittedModel:
     """The estimator itself as a pickle, which only the model's own process reads."""
     import joblib
     import sklearn
 
-    codes = None if is_named else _codes(dataset)
-    about = {
-        "codes": codes,
-        "is_classifier": _is_classifier(dataset),
-        "is_single": dataset.answer.is_single,
-    }
     with TemporaryDirectory() as place:
         folder = Path(place)
         try:
-            joblib.dump(estimator, folder / served.FILE)
+            joblib.dump(reference.estimator, folder / served.FILE)
         except Exception as error:  # pickle raises whatever the objects raise
             raise TrainingError(
-                f"{type(estimator).__name__} cannot be saved: {reason(error)}",
+                f"{type(reference.estimator).__name__} cannot be saved: {reason(error)}",
                 "Put classes of your own into a file of their own, and use custom_model.",
             ) from error
-        (folder / served.ABOUT).write_bytes(orjson.dumps(about))
+        (folder / served.ABOUT).write_bytes(orjson.dumps(reference.about))
         limits = {
             "class": "estimator:Estimator",
             "memory": _MEMORY,
@@ -191,12 +278,3 @@ def _with_sklearn(estimator: Any, dataset: Dataset, is_named: bool, why: str) ->
         }
         files = {name: folder / name for name in (served.FILE, served.ABOUT)}
         return packed_code(limits, dataset, {"estimator.py": Path(served.__file__)}, files)
-
-
-def _codes(dataset: Dataset) -> Mapping[str, Any]:
-    """For each column the codes of its texts, and the length of its lists."""
-    known = category_codes(dataset.columns)
-    return {column.name: (known.get(column.name), column.length) for column in dataset.columns}
-
-
-_HINT = "If inputs have missing values, replace them first: make_pipeline(SimpleImputer(), …)."

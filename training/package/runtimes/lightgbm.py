@@ -9,6 +9,7 @@ import lightgbm
 import numpy as np
 
 from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.runtimes.lightgbm_trees import TRANSFORM_OF
 from tondo.training.package.runtimes.port import Runtime
 
 
@@ -26,9 +27,18 @@ class LightGBMRuntime(Runtime):
 
 def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:
     """The SHAP values of each input for each part of the answer; see the one for XGBoost."""
-    booster = lightgbm.Booster(model_str=path.read_text())
+    text = path.read_text()
+    if "\nis_linear=1" in text:  # LightGBM has none for linear trees
+        return None
+    booster = lightgbm.Booster(model_str=text)
     values = booster.predict(matrix, pred_contrib=True, num_threads=1)
     return np.asarray(values, dtype=np.float64).reshape(len(matrix), -1, matrix.shape[1] + 1)
+
+
+def transform_of(path: Path) -> str:
+    """What turns the sum of a model's trees into its score."""
+    objective = path.read_text().partition("\nobjective=")[2].split(maxsplit=1)[0]
+    return TRANSFORM_OF.get(objective, "none")
 
 
 def gains_of(path: Path, inputs: int) -> Floats:

@@ -29,6 +29,8 @@ TRANSFORM_OF = {
 """How each objective turns the sum of its trees into a score."""
 _BY_CATEGORY, _MISSING_LEFT = 1, 2
 _ZERO_IS_MISSING, _NAN_IS_MISSING = 1, 2
+_ZERO = np.float32(1e-35)
+"""LightGBM reads numbers up to this size as 0, and splits at it to separate 0 from the others."""
 _WORD = 32
 """The number of categories in each word of a set."""
 Section = dict[str, str]
@@ -63,6 +65,8 @@ def forest_of(content: bytes, categories: Sequence[int] | None = None) -> Forest
     slopes = [option for option in options if option.startswith("sigmoid:")]
     if is_served and slopes not in ([], ["sigmoid:1"]):
         raise DamagedData("its probabilities have a slope of their own")
+    if is_served and "sqrt" in options:
+        raise DamagedData("its scores are the square of the sum of its trees")
     if not sections or parts < 1 or len(sections) % parts:
         raise DamagedData("its rounds do not match its trees")
     trees = [_tree(section, is_served) for section in sections]
@@ -148,8 +152,10 @@ def _placed(children: Ints, inner: int) -> Ints:
 
 def _less_than(threshold: Floats) -> Floats32:
     """The smallest float32 above each threshold: ``x <= threshold`` means that x is less."""
-    split = threshold.astype(np.float32)
-    return np.where(split > threshold, split, np.nextafter(split, np.float32(np.inf)))
+    with np.errstate(over="ignore"):  # a split of missing values from all others is at 1e300
+        split = threshold.astype(np.float32)
+        is_above = (split > threshold) | (split == -_ZERO)
+        return np.where(is_above, split, np.nextafter(split, np.float32(np.inf)))
 
 
 def _sets(section: Section, threshold: Floats, nodes: Ints) -> dict[int, Ints]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -11,6 +12,9 @@ import xgboost
 
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.runtimes.port import Runtime
+from tondo.training.package.runtimes.xgboost_trees import TRANSFORM_OF
+from tondo.training.package.structure.ubjson import read_ubjson
+from tondo.training.package.xgboost_files import select_classes, trees_of
 
 
 class XGBoostRuntime(Runtime):
@@ -28,9 +32,10 @@ class XGBoostRuntime(Runtime):
         return np.asarray(scores, dtype=np.float64)
 
 
-def rewrite(source: Path, target: Path) -> None:
-    """Converts any model file of XGBoost to UBJSON, without feature names.
+def rewrite(source: Path, target: Path, classes: Sequence[int] = ()) -> None:
+    """Converts any model file of XGBoost to UBJSON, without the names of features and categories.
 
+    It returns the ``classes`` in their order, by default all or the positive one.
     A model that returns the most probable class returns the probabilities of all classes instead.
     If training stopped early, only the rounds up to the best one are kept, because XGBoost's own
     estimators predict with those.
@@ -42,7 +47,20 @@ def rewrite(source: Path, target: Path) -> None:
     best = booster.attr("best_iteration")
     if best is not None:
         booster = booster[: int(best) + 1]
+    learner = read_ubjson(bytes(booster.save_raw("ubj")))["learner"]
+    is_reordered = list(classes) not in ([], [1], [*range(max(len(classes), 2))])
+    if is_reordered or len(trees_of(learner).get("cats", {}).get("enc", ())):
+        data = json.loads(booster.save_raw("json"))  # which may have NaN, unlike orjson's
+        trees_of(data["learner"])["cats"] = {"enc": [], "feature_segments": [], "sorted_idx": []}
+        if is_reordered:
+            select_classes(data["learner"], classes)
+        booster = xgboost.Booster(model_file=bytearray(json.dumps(data).encode()))
     target.write_bytes(booster.save_raw("ubj"))
+
+
+def transform_of(path: Path) -> str:
+    """What turns the sum of a model's trees into its score."""
+    return TRANSFORM_OF.get(read_ubjson(path.read_bytes())["learner"]["objective"]["name"], "none")
 
 
 def contributions_of(path: Path, matrix: Matrix, categories: Sequence[int]) -> Floats | None:

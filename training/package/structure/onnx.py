@@ -28,9 +28,9 @@ ReduceMin ReduceProd ReduceSum Relu Reshape Round Selu Shape Sigmoid Sign Slice 
 Softplus Softsign Split Sqrt Squeeze Sub Sum Tanh Transpose Unsqueeze Where Xor
 """
 _TABULAR = """
-ArrayFeatureExtractor Binarizer FeatureVectorizer Imputer LinearClassifier LinearRegressor
-Normalizer Scaler SVMClassifier SVMRegressor TreeEnsembleClassifier TreeEnsembleRegressor
-ZipMap
+ArrayFeatureExtractor Binarizer CategoryMapper FeatureVectorizer Imputer LabelEncoder
+LinearClassifier LinearRegressor Normalizer OneHotEncoder Scaler SVMClassifier SVMRegressor
+TreeEnsembleClassifier TreeEnsembleRegressor ZipMap
 """
 _OPERATORS = {
     "": frozenset(_PLAIN.split()),
@@ -55,7 +55,8 @@ def check_onnx(content: bytes, columns: int) -> None:
         _check_tensor(tensor)
     widths = _widths(model, columns)
     for node in model.graph.node:
-        _check_node(node, widths.get(node.input[0] if node.input else "", columns))
+        # Where the width is not known, ONNX Runtime compares it with the trees when it predicts.
+        _check_node(node, widths.get(node.input[0] if node.input else "", _LARGEST))
 
 
 def _widths(model: Any, columns: int) -> dict[str, int]:
@@ -68,7 +69,8 @@ def _widths(model: Any, columns: int) -> dict[str, int]:
         inferred = onnx.shape_inference.infer_shapes(bare, data_prop=True)
     except (onnx.shape_inference.InferenceError, RuntimeError) as error:
         raise DamagedData(f"its operators do not fit together: {reason(error)}") from error
-    shapes = ((info.name, info.type.tensor_type.shape.dim) for info in inferred.graph.value_info)
+    values = (*inferred.graph.input, *inferred.graph.value_info)
+    shapes = ((info.name, info.type.tensor_type.shape.dim) for info in values)
     return {
         name: dims[1].dim_value for name, dims in shapes if len(dims) == 2 and dims[1].dim_value
     }
@@ -122,7 +124,7 @@ def _check_node(node: Any, columns: int) -> None:
     if node.op_type not in _OPERATORS.get(node.domain, ()):
         raise DamagedData(
             f"operator {node.op_type} is not allowed",
-            "Export the model without loops, branches and tensors of unbounded size.",
+            "Export the model without it, or import a scikit-learn model as a joblib file.",
         )
     values = {attribute.name: attribute for attribute in node.attribute}
     if any(value.HasField("g") or value.graphs for value in values.values()):

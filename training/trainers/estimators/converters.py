@@ -59,3 +59,18 @@ def _mend_histograms() -> None:
         add_node(*arguments, nodes_missing_value_tracks_true=missing, **named)
 
     tree_ensemble.add_node = added
+
+
+def route_missing_values(model: Any, estimator: Any) -> None:
+    """Sends missing values down the same branches in ONNX as in a tree or a forest.
+
+    skl2onnx leaves out the direction that scikit-learn has chosen for each node.
+    """
+    members = getattr(estimator, "estimators_", [estimator])
+    nodes = [node for node in model.graph.node if node.op_type.startswith("TreeEnsemble")]
+    if len(nodes) != 1 or not all(hasattr(member, "tree_") for member in members):
+        return
+    values = {attribute.name: attribute.ints for attribute in nodes[0].attribute}
+    goes_left = [member.tree_.missing_go_to_left.tolist() for member in members]
+    ids = zip(values["nodes_treeids"], values["nodes_nodeids"], strict=True)
+    values["nodes_missing_value_tracks_true"][:] = [goes_left[tree][node] for tree, node in ids]

@@ -2,61 +2,69 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Container
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import numpy as np
 
 from tondo.features.language.types import infer
 from tondo.training.package.arrays import Floats
-from tondo.training.package.columns import MatrixColumn, compile_table, output_types
+from tondo.training.package.columns import (
+    NUMERIC,
+    MatrixColumn,
+    as_floats,
+    compile_table,
+    output_types,
+)
+from tondo.training.package.fitted_types import FamilyRows
+from tondo.training.package.own_code.values import frame_of_values
+from tondo.training.trainers.estimators.reference import NoAnswer, Reference
 
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
 
+_ROWS = 1_000
+
 
 def needed_numbers(
-    dataset: Dataset, is_named: bool, answer: Callable[[Any], Floats]
+    dataset: Dataset, reference: Reference, codes: Container[str]
 ) -> dict[str, float]:
-    """The numbers that ``answer`` cannot do without, with their medians in the training rows.
+    """The numbers that an estimator cannot do without, with their medians in the training rows.
 
-    It reads a data frame if ``is_named``, else a matrix.
+    For the columns of ``codes``, that is a value which occurs.
     """
-    rows: Any = dataset.frame("train") if is_named else dataset.train.matrix
-    if is_named:
-        columns = {name: rows[name] for name in rows if rows[name].dtype.kind in "fiub"}
-        cells: dict[str, Any] = {name: name for name in columns}
-    else:
-        cells = {name: (0, place) for name, place in _numbers(dataset)}
-        columns = {name: rows[:, place] for name, (_, place) in cells.items()}
-
-    medians = {name: float(np.nanmedian(values)) for name, values in columns.items()}
-    whole = rows[:1].copy()
+    train = FamilyRows(dataset.plan, dataset.train.table)
+    medians = {
+        column.name: _median(as_floats(train.values(column)), is_code=column.name in codes)
+        for column in dataset.inputs
+        if train.dtype(column) in NUMERIC
+    }
+    # The row with the fewest gaps, because a missing text may make it fail too.
+    rows = frame_of_values(dataset.plan, dataset.inputs, train.table.slice(0, _ROWS))
+    whole = rows.iloc[[int(rows.isna().sum(axis=1).argmin())]].copy()
     for name, median in medians.items():
-        whole[cells[name]] = median
+        whole[name] = median
 
     def is_needed(*names: str) -> bool:
         row = whole.copy()
-        for name in names:
-            row[cells[name]] = np.nan
+        row[list(names)] = np.nan
         try:
-            return not np.isfinite(answer(row)).all()
-        except ValueError:
+            return not np.isfinite(reference.answers(row)).all()
+        except NoAnswer:
             return True
 
-    if not is_needed(*cells):
+    if not is_needed(*medians) or is_needed():
         return {}
     return {name: median for name, median in medians.items() if is_needed(name)}
 
 
-def _numbers(dataset: Dataset) -> Iterator[tuple[str, int]]:
-    """The names of the columns with a single number, and their places in the matrix."""
-    place = 0
-    for column in dataset.columns:
-        if column.length is None and column.categories is None:
-            yield column.name, place
-        place += 1 if column.length is None else column.length
+def _median(values: Floats, *, is_code: bool) -> float:
+    """The median of the values that are not missing; 0 if all are."""
+    known = values[~np.isnan(values)]
+    if not known.size:
+        return 0.0
+    return float(np.quantile(known, 0.5, method="lower") if is_code else np.median(known))
 
 
 def filled(dataset: Dataset, values: dict[str, float]) -> Dataset:
@@ -70,7 +78,12 @@ def filled(dataset: Dataset, values: dict[str, float]) -> Dataset:
         is_bool = infer(column.expr, types) == "bool"
         return replace(column, expr=column.expr.fill_null(value >= 0.5 if is_bool else value))
 
-    columns = [fill(column) for column in dataset.columns]
+    # An imported estimator may have its own names for the inputs.
+    columns = [fill(column) if _is_input(column, dataset) else column for column in dataset.columns]
     prepare = compile_table(dataset.plan, columns)
     other = dataset.reading(columns, lambda part: prepare(part.table))
     return replace(other, inputs=tuple(fill(column) for column in dataset.inputs))
+
+
+def _is_input(column: MatrixColumn, dataset: Dataset) -> bool:
+    return any(each.name == column.name and each.expr is column.expr for each in dataset.inputs)

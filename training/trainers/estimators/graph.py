@@ -6,7 +6,7 @@ asked once for every text that it can tell from others.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass
 from itertools import pairwise
@@ -19,8 +19,11 @@ from onnx import TensorProto, compose, helper, numpy_helper
 from tondo.features.errors import BadInput
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import OTHER
+from tondo.training.trainers.estimators.readers import selected_names
 
 OPSET = {"": 18, "ai.onnx.ml": 3}
+Typed = Callable[[Any], Any]
+"""Converts a data frame to the types that an estimator was fitted on."""
 _MATRIX = "matrix"
 _MOST_CELLS = 5_000_000
 """The most numbers in the tables of a model."""
@@ -38,7 +41,7 @@ class Graph:
     columns: Mapping[str, Sequence[str] | None]
 
 
-def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]]) -> Graph:
+def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: Typed) -> Graph:
     """Converts an estimator of numbers, or a pipeline whose first step is a ColumnTransformer.
 
     ``frame`` has some rows, and ``texts`` all known texts of each column of texts. Raises
@@ -54,7 +57,7 @@ def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]]) -> G
             raise NotConvertible("it reads texts, but its first step is not a ColumnTransformer")
         model = converted(_without_names(pipeline), len(names))
         return Graph(model.SerializeToString(), dict.fromkeys(names))
-    parts = [*_parts(steps[0], frame, texts)]
+    parts = [*_parts(steps[0], frame, texts, typed)]
     columns = dict.fromkeys(name for part in parts for name in part.names)
     places = {name: place for place, name in enumerate(columns)}
     builder = _Builder(len(places))
@@ -86,7 +89,9 @@ class _Part:
     tables: Sequence[Floats] = ()
 
 
-def _parts(columns: Any, frame: Any, texts: Mapping[str, Sequence[str]]) -> Iterator[_Part]:
+def _parts(
+    columns: Any, frame: Any, texts: Mapping[str, Sequence[str]], typed: Typed
+) -> Iterator[_Part]:
     weights = columns.transformer_weights or {}
     for name, transformer, selected in columns.transformers_:
         names = selected_names(selected, list(columns.feature_names_in_))
@@ -98,23 +103,13 @@ def _parts(columns: Any, frame: Any, texts: Mapping[str, Sequence[str]]) -> Iter
         if known and len(known) < len(names):
             raise NotConvertible(f"{name} reads numbers together with texts")
         if known:
-            tables = _tables(name, transformer, selected, frame, texts, names)
+            tables = _tables(name, transformer, selected, frame, texts, names, typed)
             yield _Part(names, transformer, tables[0].shape[1], tables)
         elif isinstance(transformer, str):  # passthrough
             yield _Part(names, None, len(names))
         else:
-            some = _dense(transformer.transform(frame[names].iloc[:1]))
+            some = _dense(transformer.transform(typed(frame[names].iloc[:1])))
             yield _Part(names, transformer, some.shape[1])
-
-
-def selected_names(selected: Any, known: Sequence[str]) -> list[str]:
-    """The names of selected columns, which may be given by position or as a mask."""
-    if isinstance(selected, str):
-        return [selected]
-    chosen = list(selected) if not isinstance(selected, slice) else selected
-    if isinstance(chosen, list) and all(isinstance(each, str) for each in chosen):
-        return chosen
-    return [str(name) for name in np.array(known, object)[chosen]]
 
 
 def _tables(
@@ -124,6 +119,7 @@ def _tables(
     frame: Any,
     texts: Mapping[str, Sequence[str]],
     names: Sequence[str],
+    typed: Typed,
 ) -> list[Floats]:
     """What a transformer makes of each text of each column, with zeros for that of other columns.
 
@@ -139,7 +135,7 @@ def _tables(
         rows = first.iloc[np.zeros(len(values), int)].reset_index(drop=True)
         rows[column] = np.array(values, object)
         try:
-            made.append(_dense(transformer.transform(rows[chosen])))
+            made.append(_dense(transformer.transform(typed(rows)[chosen])))
         except (ValueError, TypeError) as error:
             raise NotConvertible(f"{name} cannot transform an unknown or missing text") from error
         new, made[-1] = np.split(made[-1], [len(probes)])
@@ -263,7 +259,10 @@ def converted(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
     from skl2onnx import to_onnx
     from skl2onnx.common.data_types import DoubleTensorType, FloatTensorType
 
-    from tondo.training.trainers.estimators.converters import register_boosters
+    from tondo.training.trainers.estimators.converters import (
+        register_boosters,
+        route_missing_values,
+    )
 
     register_boosters()
     last = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
@@ -275,6 +274,7 @@ def converted(estimator: Any, columns: int, *, is_exact: bool = False) -> Any:
         raise NotConvertible(f"{type(last).__name__} has no ONNX equivalent") from error
     if model.functions:
         raise NotConvertible(f"{type(last).__name__} needs functions in ONNX")
+    route_missing_values(model, last)
     return model
 
 

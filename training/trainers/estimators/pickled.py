@@ -1,11 +1,10 @@
-"""Makes a model of a pickled estimator. Only a process of its own reads the pickle."""
+"""Makes a model of a pickled estimator. Only a child process with limits reads the pickle."""
 
 from __future__ import annotations
 
-import os
-import subprocess
+import signal
 import sys
-from collections.abc import Sequence
+import warnings
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -13,13 +12,12 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from tondo.features.child_process import importing_tondo
-from tondo.features.errors import BadInput, TondoError
+from tondo.features.errors import BadInput, DamagedData, TondoError, Unfinished
 from tondo.training.caching.values import ValueWriter, read_value
-from tondo.training.package.file_columns import match_columns
+from tondo.training.package.child import MOST_BYTES, StepTimedOut, ask_child
 from tondo.training.package.mlflow import ARCHIVE
-from tondo.training.package.own_code.values import kinds_of
 from tondo.training.package.reasons import reason
+from tondo.training.trainers.given import ImportOptions
 from tondo.training.trainers.port import FittedModel
 
 if TYPE_CHECKING:
@@ -27,8 +25,12 @@ if TYPE_CHECKING:
 
 _SKOPS = ".skops"
 SUFFIXES = (".joblib", ".pickle", ".pkl", _SKOPS, ARCHIVE)
+LOAD_SECONDS, MOST_SECONDS = 60, 900
+"""The time limits for loading a pickle of up to a gigabyte, and for the whole conversion."""
+_COPIES = 20
+"""How many times the size of the file and of the rows a conversion may need, beyond MOST_BYTES."""
 _ROWS, _MODEL, _PROBLEM = "rows", "model", "problem.json"
-_MAIN = f"from {__name__} import main; main()"
+_HINT = "Check that joblib.load reads it and that it predicts. Nothing was registered."
 
 
 def is_pickle(file: Path) -> bool:
@@ -36,54 +38,103 @@ def is_pickle(file: Path) -> bool:
     return file.suffix.lower() in SUFFIXES
 
 
-def model_in(file: Path, dataset: Dataset) -> FittedModel:
-    """The model of the estimator in a file. Raises BadInput if it does not fit the dataset."""
+def model_in(file: Path, dataset: Dataset, options: ImportOptions | None = None) -> FittedModel:
+    """The model of the estimator in a file.
+
+    Raises BadInput if it does not fit the dataset, or if reading it exceeds a limit.
+    """
+    size = file.stat().st_size
+    load_seconds = LOAD_SECONDS * (1 + size // 10**9)
+    memory = MOST_BYTES + _COPIES * (size + sum(s.table.nbytes for s in dataset.splits().values()))
     with TemporaryDirectory(prefix="tondo-pickle-") as place:
         folder = Path(place)
-        _write(folder / _ROWS, dataset)
-        done = subprocess.run(
-            [sys.executable, "-c", _MAIN, str(file.absolute()), place],
-            env=importing_tondo(os.environ),
-            capture_output=True,
-            text=True,
-            check=False,
-        )
+        _write(folder / _ROWS, (dataset, options or ImportOptions()))
+        arguments = str(file.absolute()), place, str(load_seconds), f"{memory / 1e9:.1f} GB"
+        try:
+            ask_child(f"{__name__}:convert", *arguments, timeout=MOST_SECONDS, memory=memory)
+        except StepTimedOut:
+            what = f"{file.name} did not load within the time limit of {load_seconds} s"
+            raise BadInput(what, _HINT) from None
+        except Unfinished as error:
+            raise Unfinished(f"{file.name} could not be read: {error.what}", error.hint) from None
+        except DamagedData as error:
+            what = f"{file.name} could not be imported: {error.what}"
+            raise BadInput(what, error.hint or _HINT) from None
         if (folder / _PROBLEM).exists():
             raise BadInput(**orjson.loads((folder / _PROBLEM).read_bytes()))
-        if done.returncode:
-            last = done.stderr.strip().rpartition("\n")[2]
-            raise BadInput(f"{file.name} ended the process that read it: {last}")
+        if not (folder / _MODEL).exists():
+            raise BadInput(f"{file.name} ended the process that read it", _HINT)
         fitted: FittedModel = _read(folder / _MODEL)
         return fitted
 
 
-def main() -> None:
-    """What the process does with the file and the folder in its arguments."""
-    file, folder = map(Path, sys.argv[1:])
+def convert(path: str, place: str, load_seconds: str, memory: str) -> bytes:
+    """What the child process does: it writes the model, or the reason why not, into a folder."""
+    del sys.modules["sklearn"]  # which ask_child hides, because other children do not need it
+    file, folder = Path(path), Path(place)
+    dataset, options = _read(folder / _ROWS)
+    problem = None
     try:
-        _write(folder / _MODEL, _converted(file, _read(folder / _ROWS)))
+        _write(folder / _MODEL, unpickled_model(file, dataset, options, int(load_seconds)))
     except TondoError as error:
-        (folder / _PROBLEM).write_bytes(orjson.dumps({"what": error.what, "hint": error.hint}))
+        problem = {"what": error.what, "hint": error.hint or _HINT}
+    except MemoryError:
+        what = f"{file.name} needs more memory than the limit of {memory}"
+        problem = {"what": what, "hint": "Import a smaller model. Nothing was registered."}
+    if problem:
+        (folder / _PROBLEM).write_bytes(orjson.dumps(problem))
+    return b""
 
 
-def _converted(file: Path, dataset: Dataset) -> FittedModel:
+def unpickled_model(
+    file: Path, dataset: Dataset, options: ImportOptions, seconds: int = 0
+) -> FittedModel:
+    """Reads a pickle in this process, which ends if loading takes over ``seconds``, unless 0."""
+    from tondo.training.trainers.estimators.imported import imported_model, reading
     from tondo.training.trainers.estimators.saved import saved_model
-    from tondo.training.trainers.sklearn import model_of
 
     if file.suffix == ARCHIVE:
-        return saved_model(file, dataset, _reading)
+        return saved_model(file, dataset, reading)
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        estimator = _loaded(file, seconds)
+    fitted = imported_model(estimator, dataset, options)
+    versions = {getattr(each.message, "original_sklearn_version", "") for each in caught} - {""}
+    remarks = [
+        f"it was saved by scikit-learn {version}, whose answers may differ from this version's"
+        for version in sorted(versions)
+    ]
+    return replace(fitted, remark="; ".join(filter(None, [fitted.remark, *remarks])))
+
+
+def _loaded(file: Path, seconds: int) -> Any:
+    """The fitted estimator in a file. The alarm ends the process even inside of a library."""
+    previous = signal.alarm(seconds)
     try:
-        estimator = _loaded(file)
+        estimator = _unpickled(file)
+    except MemoryError:
+        raise
+    except (ImportError, AttributeError) as error:
+        raise BadInput(
+            f"{file.name} cannot be read: {reason(error)}",
+            "Install what it needs here, or put its classes into the project: see custom_model.",
+        ) from error
     except Exception as error:  # a pickle can raise anything
-        hint = "Install what it needs here, or put its classes into the project: see custom_model."
-        raise BadInput(f"{file.name} cannot be read: {reason(error)}", hint) from error
+        raise BadInput(
+            f"{file.name} is damaged, or is not a {file.suffix[1:]} file: {reason(error)}",
+            "Save the fitted model again with joblib.dump.",
+        ) from error
+    finally:
+        signal.alarm(previous)
     if not hasattr(estimator, "predict"):
-        raise BadInput(f"{file.name} has a {type(estimator).__name__}, which cannot predict")
-    names = _names_read(estimator)
-    return model_of(estimator, _reading(dataset, names, getattr(estimator, "n_features_in_", None)))
+        raise BadInput(
+            f"{file.name} has a {type(estimator).__name__}, which cannot predict",
+            "Save the fitted model itself, with its preprocessing in one pipeline.",
+        )
+    _check_fitted(file, estimator)
+    return estimator
 
 
-def _loaded(file: Path) -> Any:
+def _unpickled(file: Path) -> Any:
     if file.suffix.lower() == _SKOPS:
         from skops.io import get_untrusted_types, load
 
@@ -93,43 +144,18 @@ def _loaded(file: Path) -> Any:
     return joblib.load(file)
 
 
-def _names_read(estimator: Any) -> list[str]:
-    """The columns that it reads: often fewer than those of the frame that it has learned from."""
-    known = [str(name) for name in getattr(estimator, "feature_names_in_", ())]
-    first = estimator[0] if hasattr(estimator, "steps") else estimator
-    if not known or getattr(first, "remainder", "") != "drop":
-        return known
-    from tondo.training.trainers.estimators.graph import selected_names
+def _check_fitted(file: Path, estimator: Any) -> None:
+    from sklearn.exceptions import NotFittedError
+    from sklearn.utils.validation import check_is_fitted
 
-    parts = [columns for _, kind, columns in first.transformers_ if kind != "drop"]
-    chosen = {name for columns in parts for name in selected_names(columns, known)}
-    return [name for name in known if name in chosen]
-
-
-def _reading(dataset: Dataset, names: Sequence[str], count: int | None) -> Dataset:
-    return _named(dataset, names) if names else _numbers(dataset, count)
-
-
-def _named(dataset: Dataset, names: Sequence[str]) -> Dataset:
-    """The dataset with the inputs that an estimator names, under its names."""
-    inputs = zip(match_columns(names, (), dataset.inputs), names, strict=True)
-    return replace(dataset, inputs=tuple(replace(column, name=name) for column, name in inputs))
-
-
-def _numbers(dataset: Dataset, count: int | None) -> Dataset:
-    """The dataset with its numbers only, which a model without names reads in their order."""
-    kinds = kinds_of(dataset.plan, dataset.columns)
-    columns = tuple(c for c in dataset.columns if kinds[c.name] == "number")
-    if count not in (None, len(columns)):
-        listed = ", ".join(column.name for column in columns)
-        raise BadInput(
-            f"it reads {count} columns without names, not the {len(columns)} numbers of the "
-            f"family: {listed}",
-            "Train it with a data frame, or declare its columns in model.py in their order.",
-        )
-    places = [place for place, column in enumerate(dataset.columns) if column in columns]
-    chosen = dataset.reading(columns, lambda part: part.matrix[:, places])
-    return replace(chosen, inputs=columns)
+    last = estimator.steps[-1][1] if hasattr(estimator, "steps") else estimator
+    library = type(last).__module__.partition(".")[0]
+    try:
+        if library in ("lightgbm", "sklearn", "xgboost") and hasattr(last, "fit"):
+            check_is_fitted(last)
+    except NotFittedError:
+        what = f"the {type(last).__name__} in {file.name} is not fitted"
+        raise BadInput(what, "Call fit before you save it.") from None
 
 
 def _write(folder: Path, value: Any) -> None:

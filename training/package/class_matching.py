@@ -1,0 +1,205 @@
+"""Matches the classes of an imported model with those of its family, by name."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.dtypes import from_arrow
+from tondo.features.errors import BadInput, TondoError
+from tondo.features.language.expressions import Col, Expr
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats
+from tondo.training.package.columns import computed
+from tondo.training.package.file_columns import listed
+
+_TRUE, _FALSE = ("1", "true", "t", "yes", "y"), ("0", "-1", "false", "f", "no", "n")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ClassOptions:
+    """What is known about a model's classes apart from their names.
+
+    ``label`` is the family's label. ``positive`` and ``classes`` are the options
+    ``--positive-class`` and ``--classes``.
+    """
+
+    label: Expr | None = None
+    positive: str = ""
+    classes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ClassMatch:
+    """For each part of the family's answer, the index of the model's class that gives it.
+
+    If it ``is_assumed``, names did not decide, and labeled rows must confirm it.
+    """
+
+    indexes: tuple[int, ...]
+    is_assumed: bool = False
+    is_chosen: bool = False
+    """Whether an option decided."""
+
+
+def match_classes(
+    classes: Sequence[object], answer: Answer, options: ClassOptions
+) -> ClassMatch | None:
+    """Matches a model's classes, in the order of its scores; empty if it does not name them.
+
+    Returns None if the answer has no classes. Raises BadInput if the names do not decide.
+    """
+    for option, value, kind in (
+        ("--positive-class", options.positive, "probability"),
+        ("--classes", options.classes, "classes"),
+    ):
+        if value and answer.kind != kind:
+            raise BadInput(
+                f"{option} is for families with answer={kind!r}, but this one has {answer.kind!r}",
+                f"Leave out {option}.",
+            )
+    if answer.kind == "probability":
+        return _match_positive(classes or (0, 1), options)
+    if answer.kind == "classes":
+        return _match_all(classes or range(len(answer.names)), answer.names, options)
+    return None
+
+
+def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labels: Floats) -> str:
+    """Tests a match with the matched scores of labeled rows, and returns a remark or "".
+
+    Raises BadInput if the rows contradict a match that was only assumed.
+    """
+    if match is None or match.is_chosen:
+        return ""
+    if answer.kind == "probability":
+        return _confirm_positive(match, scores, labels)
+    if not match.is_assumed:
+        return ""
+    present = [index for index in range(len(answer.names)) if (labels == index).any()]
+    means = np.array([scores[labels == index][:, present].mean(axis=0) for index in present])
+    own = np.diag(means) if present else np.zeros(0)
+    if (means + means.T > own[:, None] + own).any():  # swapping two classes would fit better
+        raise BadInput(
+            "the model numbers its classes, and its scores do not fit the order "
+            f"{listed(answer.names)}",
+            _classes_hint(answer.names),
+        )
+    return (
+        f"the model numbers its classes; they were read as {listed(answer.names)}, which fits the "
+        "labels. If that is wrong, import it again with --classes"
+    )
+
+
+def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
+    positive, negative = scores[labels == 1], scores[labels == 0]
+    if not (positive.size and negative.size) or positive.mean() >= negative.mean():
+        return ""
+    what = "the model's scores are lower for positive rows than for negative ones"
+    if match.is_assumed:
+        raise BadInput(
+            f"{what}, so its class 1 may be the negative one",
+            "Name the class whose probability the family returns: --positive-class 0, or 1.",
+        )
+    return f"{what}; if its classes are the other way around, import it with --positive-class"
+
+
+def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMatch:
+    names, keys = [str(each) for each in classes], [_key(each) for each in classes]
+    if len(classes) < 2:
+        raise BadInput(f"the model knows only the class {names[0]}", "Fit it on both classes.")
+    if options.positive:
+        index = _index_of(options.positive, names)
+        if index is None:
+            raise BadInput(
+                f"the model has no class {options.positive!r}",
+                f"Set --positive-class to one of {listed(names)}.",
+            )
+        return ClassMatch((index,), is_chosen=True)
+    by_label = _true_classes(options.label, classes)
+    if sorted(keys) == ["0", "1"]:
+        # With a label like col("paid") == 0, it may have been fitted on the label or on the column.
+        return ClassMatch((keys.index("1"),), is_assumed=by_label == [keys.index("0")])
+    if len(by_label) == 1:
+        return ClassMatch((by_label[0],))
+    true, false = ([i for i, key in enumerate(keys) if key in words] for words in (_TRUE, _FALSE))
+    if len(classes) == 2 and len(true) == len(false) == 1:
+        return ClassMatch((true[0],))
+    raise BadInput(
+        f"the model has the classes {listed(names)}, and the family's label does not say which "
+        "one is positive",
+        "Name the class whose probability the family returns, e.g. --positive-class "
+        f"{shlex.quote(names[0])}",
+    )
+
+
+def _true_classes(label: Expr | None, classes: Sequence[object]) -> list[int]:
+    """The classes for which a label like ``col("status") == "fraud"`` is true."""
+    if label is None or isinstance(label, Col) or len(set(label.names())) != 1:
+        return []
+    name, texts = label.names()[0], pa.array([str(each) for each in classes])
+    # The column may hold numbers where the model has codes as text, or the other way around.
+    for dtype in (pa.string(), pa.float64(), pa.int64(), pa.bool_()):
+        with suppress(TondoError, pa.ArrowException):
+            values = texts.cast(dtype)
+            results = computed(label, {name: from_arrow(dtype)}, pa.table({name: values}))
+            return [index for index, result in enumerate(results.to_pylist()) if result == 1]
+    return []
+
+
+def _match_all(
+    classes: Sequence[object], family: Sequence[str], options: ClassOptions
+) -> ClassMatch:
+    names = [str(each) for each in classes]
+    if len(names) != len(family):
+        raise BadInput(
+            f"the model has the {len(names)} classes {listed(names)}, but the family's training "
+            f"rows have the {len(family)} classes {listed(family)}",
+            "Change the label, where= or the split in model.py so that both have the same classes.",
+        )
+    if options.classes:
+        if sorted(options.classes) != sorted(family):
+            raise BadInput(
+                f"--classes must name each of the family's classes once: {listed(family)}",
+                _classes_hint(family),
+            )
+        return ClassMatch(tuple(map(options.classes.index, family)), is_chosen=True)
+    indexes = [index for name in family if (index := _index_of(name, names)) is not None]
+    if len(set(indexes)) == len(family):
+        return ClassMatch(tuple(indexes))
+    if [_key(name) for name in names] == [str(code) for code in range(len(names))]:
+        return ClassMatch(tuple(range(len(names))), is_assumed=True)
+    raise BadInput(
+        f"the model has the classes {listed(names)}, but the family's training rows have "
+        f"{listed(family)}",
+        _classes_hint(family),
+    )
+
+
+def _classes_hint(family: Sequence[str]) -> str:
+    return (
+        "List the family's classes in the order of the model's, e.g. --classes "
+        f"{shlex.quote(','.join(reversed(family)))}"
+    )
+
+
+def _index_of(name: str, names: Sequence[str]) -> int | None:
+    """The index of a name, or else of its only other spelling, such as 1.0 for 1."""
+    if name in names:
+        return names.index(name)
+    same = [index for index, other in enumerate(names) if _key(other) == _key(name)]
+    return same[0] if len(same) == 1 else None
+
+
+def _key(name: object) -> str:
+    """The same text for all spellings of a class: True, "true", 1 and 1.0 are "1"."""
+    text = str(name).strip().lower()
+    with suppress(ValueError):
+        if float(text).is_integer():
+            return str(int(text) if text.isdecimal() else int(float(text)))
+    return {"true": "1", "false": "0"}.get(text, text)

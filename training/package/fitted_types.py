@@ -1,0 +1,114 @@
+"""Converts a family's columns to the types that an imported model was fitted on.
+
+The conversions are expressions, so that requests and batches compute them alike.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.dtypes import DType, to_arrow
+from tondo.features.errors import BadInput
+from tondo.features.language.expressions import Col, Expr, fits
+from tondo.features.language.types import infer
+from tondo.features.plan import ServicePlan
+from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, computed, output_types
+from tondo.training.package.file_columns import listed
+
+_BOOLS = {"true": 1, "false": 0}
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class FamilyRows:
+    """Rows of a family's service, which show what its columns hold."""
+
+    plan: ServicePlan
+    table: pa.Table
+
+    def dtype(self, column: MatrixColumn) -> DType:
+        """The type of a column."""
+        return infer(column.expr, output_types(self.plan))
+
+    def values(self, column: MatrixColumn) -> pa.Array:
+        """The values of a column."""
+        return computed(column.expr, output_types(self.plan), self.table)
+
+    def distinct(self, column: MatrixColumn) -> list[Any]:
+        """The distinct values of a column, without null."""
+        return list(pc.unique(self.values(column).drop_null()).to_pylist())
+
+
+def as_numbers(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
+    """The column for a model that reads numbers. Raises BadInput for texts that are not numbers."""
+    if rows.dtype(column) != TEXT:
+        return column
+    numbers = replace(column, expr=column.expr.cast(float), categories=None)
+    words = rows.values(column).filter(pc.is_null(rows.values(numbers))).drop_null()
+    if words := [text for text in pc.unique(words).to_pylist() if text.strip()]:
+        raise BadInput(
+            f"the model reads {column.name} as numbers, but the family has texts like "
+            f"{words[0]!r}, and the model does not say which number stands for which category",
+            "Save the encoder with the model in a scikit-learn pipeline, or compute the numbers "
+            "with columns= in model.py.",
+        )
+    return numbers
+
+
+def as_categories(
+    column: MatrixColumn, categories: Sequence[Any], rows: FamilyRows
+) -> MatrixColumn:
+    """The column as text, with a text for each of the model's categories, in their order.
+
+    Raises BadInput if the column cannot hold these categories.
+    """
+    dtype, expr = rows.dtype(column), column.expr
+    if dtype == TEXT and all(isinstance(each, str) for each in categories):
+        return replace(column, categories=tuple(categories))
+    if dtype == TEXT and all(isinstance(each, bool) for each in categories):
+        texts = tuple(str(each).lower() for each in categories)
+        return replace(column, expr=expr.lower(), categories=texts)
+    if dtype == TEXT:
+        dtype = "int" if all(isinstance(each, int) for each in categories) else "float"
+        expr = expr.cast(dtype)
+    values = [_converted(each, dtype) if dtype in NUMERIC else None for each in categories]
+    known = [value for value in values if value is not None]
+    if known:
+        table = pa.table({"value": pa.array(values, to_arrow(dtype))})
+        keys = computed(_as_text(Col("value"), dtype), {"value": dtype}, table).to_pylist()
+        # A category that the column cannot hold still takes up its code.
+        texts = tuple(key or f"not {each!r}" for key, each in zip(keys, categories, strict=True))
+        converted = replace(column, expr=_as_text(expr, dtype), categories=texts)
+        is_readable = bool(rows.distinct(converted)) or not rows.distinct(column)
+        if is_readable and len(set(texts)) == len(texts):
+            return converted
+    raise BadInput(
+        f"the model reads {column.name} as the categories {listed(map(repr, categories))}, which "
+        f"do not match the family's values of type {rows.dtype(column)}",
+        "Compute the column as the model was fitted on it, with columns= in model.py.",
+    )
+
+
+def _as_text(expr: Expr, dtype: DType) -> Expr:
+    return (expr + 0.0 if dtype == "float" else expr).cast(str)  # adding turns -0.0 into 0.0
+
+
+def _converted(category: Any, dtype: DType) -> float | None:
+    """A category as a value of a numeric type; None if there is no such value."""
+    if isinstance(category, str):
+        category = _BOOLS.get(category.lower(), category)
+    with suppress(TypeError, ValueError, OverflowError):
+        number = float(category)
+        if dtype == "float":
+            return number
+        if dtype == "bool":
+            return bool(number) if number in (0, 1) else None
+        is_exact = isinstance(category, int) or str(category).isdecimal()
+        whole = int(category if is_exact else number)
+        return whole if number.is_integer() and fits(whole) else None
+    return None

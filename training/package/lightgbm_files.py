@@ -1,0 +1,166 @@
+"""Reads the categories and thresholds in a model file of LightGBM, and edits it, as plain text."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import numpy as np
+import orjson
+
+from tondo.features.errors import BadInput, DamagedData
+from tondo.training.package.arrays import Floats
+from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn
+from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
+
+_TREE, _END = "\nTree=", "\nend of trees"
+_SCORES = ("leaf_value", "internal_value", "leaf_const", "leaf_coeff")
+_LARGEST = float(np.finfo(np.float32).max)
+
+
+def field(text: str, name: str) -> list[str]:
+    """The words of the first line ``name=…``; empty without such a line."""
+    line = re.search(rf"^{name}=(.*)$", text, re.MULTILINE)
+    return [word for word in line[1].strip().split(" ") if word] if line else []
+
+
+def quantile_levels(text: str) -> list[float]:
+    """The level of a model's quantile; empty if the file has none."""
+    level = re.search(r"^\[alpha: ([\d.]+)\]", text, re.MULTILINE)
+    return [float(level[1])] if level and field(text, "objective")[:1] == ["quantile"] else []
+
+
+def split_thresholds(text: str) -> dict[int, Floats]:
+    """The sorted thresholds of each input that the trees split as a number."""
+    thresholds = defaultdict(set)
+    for tree in _sections(text)[1]:
+        names = ("split_feature", "threshold", "decision_type")
+        for index, threshold, kind in zip(*(field(tree, name) for name in names), strict=True):
+            if not int(kind) & 1 and abs(float(threshold)) < _LARGEST:
+                thresholds[int(index)].add(float(threshold))
+    return {index: np.array(sorted(values)) for index, values in thresholds.items()}
+
+
+def stored_categories(
+    text: str, columns: Sequence[MatrixColumn | None], rows: FamilyRows
+) -> dict[int, list[Any]]:
+    """The pandas categories of each input that has some.
+
+    ``columns`` has the family's column for each input, None if a pipeline computes it. The file
+    lists the categories in the order of their inputs, but does not name those, and it treats
+    ordered categories as numbers. Raises BadInput unless the lists fit in exactly one way.
+    """
+    line = re.search(r"^pandas_categorical:(.*)$", text, re.MULTILINE)
+    lists: list[list[Any]] = (orjson.loads(line[1]) if line else None) or []
+    if not lists:
+        return {}
+    ranges = field(text, "feature_infos")
+    declared = [index for index, info in enumerate(ranges) if info[0] != "[" and info != "none"]
+    is_text = {i for i, column in enumerate(columns) if column and not _is_numeric(column, rows)}
+
+    def fits(index: int, categories: Sequence[Any], share: float) -> bool:
+        """Whether more than a share of the input's distinct values are among the categories."""
+        column = columns[index]
+        if not _could_be_codes(ranges[index], len(categories)):
+            return False
+        if column is None or rows.dtype(column) not in (*NUMERIC, TEXT):
+            return column is None and share < 0
+        try:
+            converted = as_categories(column, categories, rows)
+        except BadInput:
+            return False
+        values = set(rows.distinct(converted))
+        return len(values.intersection(converted.categories or ())) > share * max(len(values), 1)
+
+    required = is_text.union(declared)
+    # From the strongest evidence to the weakest. In the last, some inputs were raw codes.
+    for needed, share in ((required, 0.5), (required, 0), (required, -1), (is_text, 0)):
+        ways = _assignments(lists, len(ranges), needed, partial(fits, share=share))
+        if len(ways) == 1:
+            return dict(zip(ways[0], lists, strict=True))
+        if ways:
+            break
+    shown = "; ".join(", ".join(map(str, categories[:3])) + ", …" for categories in lists[:5])
+    raise BadInput(
+        f"the model was fitted on {len(lists)} pandas category columns ({shown}), which cannot be "
+        "matched with the family's columns in exactly one way",
+        "Give these columns the model's categories with columns= in model.py, or encode them with "
+        "OrdinalEncoder in a scikit-learn pipeline and import that.",
+    )
+
+
+def _is_numeric(column: MatrixColumn, rows: FamilyRows) -> bool:
+    try:
+        as_numbers(column, rows)
+    except BadInput:
+        return False
+    return True
+
+
+def _could_be_codes(info: str, count: int) -> bool:
+    """Whether the values that an input had in training are codes of so many categories."""
+    if info == "none":
+        return True
+    values = [float(value) for value in info.strip("[]").split(":")]
+    return all(value.is_integer() and -1 <= value < count for value in values)
+
+
+def _assignments(
+    lists: Sequence[Sequence[Any]],
+    inputs: int,
+    required: set[int],
+    fits: Callable[[int, Sequence[Any]], bool],
+) -> list[tuple[int, ...]]:
+    """Up to two ways to give each list an input, in order, that include the required inputs."""
+    ways: dict[int, list[tuple[int, ...]]] = {0: [()]}  # by the number of lists that are placed
+    for index in range(inputs):
+        longer = {
+            placed + 1: [(*way, index) for way in starts]
+            for placed, starts in ways.items()
+            if placed < len(lists) and fits(index, lists[placed])
+        }
+        skipping: Mapping[int, list[tuple[int, ...]]] = {} if index in required else ways
+        ways = {n: [*longer.get(n, ()), *skipping.get(n, ())][:2] for n in {*longer, *skipping}}
+    return ways.get(len(lists), [])
+
+
+def rewritten(text: str, indexes: Sequence[int] = ()) -> str:
+    """The model for float32 inputs, which returns these classes in this order.
+
+    A threshold lies halfway between two training values, and is often a round number like 0.2,
+    which goes left. As float32 that number may be larger, so the threshold is rounded with it.
+    Class 0 negates a binary model.
+    """
+    head, trees, tail = _sections(text)
+    trees = [_changed(tree, "threshold", _rounded) for tree in trees]
+    if len(indexes) > 1:
+        rounds = range(0, len(trees), len(indexes))
+        trees = [trees[first + index] for first in rounds for index in indexes]
+    elif list(indexes) == [0]:
+        if (objective := field(head, "objective")[0]) not in ("binary", "cross_entropy"):
+            raise DamagedData(
+                f"its objective {objective} has no class 0", "Leave out --positive-class."
+            )
+        for name in _SCORES:
+            trees = [_changed(tree, name, lambda value: -value) for tree in trees]
+    head = re.sub(r"\ntree_sizes=.*", "", head)  # offsets of the trees, which are optional
+    return head + "".join(f"{_TREE}{number}\n{tree}" for number, tree in enumerate(trees)) + tail
+
+
+def _rounded(threshold: float) -> float:
+    return float(np.float32(threshold)) if abs(threshold) < _LARGEST else threshold
+
+
+def _changed(tree: str, name: str, change: Callable[[float], float]) -> str:
+    line = f"{name}=" + " ".join(f"{change(float(word)):.17g}" for word in field(tree, name))
+    return re.sub(rf"^{name}=.*$", line, tree, flags=re.MULTILINE)
+
+
+def _sections(text: str) -> tuple[str, list[str], str]:
+    """The text before the trees, each tree without its first line, and the text after them."""
+    body, end, rest = text.partition(_END)
+    head, *trees = body.split(_TREE)
+    return head, [tree.partition("\n")[2] for tree in trees], end + rest

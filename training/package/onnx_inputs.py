@@ -1,0 +1,227 @@
+"""Feeds the inputs of an imported ONNX model, of any type, from one matrix of numbers.
+
+A text arrives as its code, and is looked up among the texts that the model compares it with.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import onnx
+from google.protobuf.message import DecodeError
+from onnx import TensorProto, helper, numpy_helper
+
+from tondo.features.errors import DamagedData
+from tondo.training.package.columns import OTHER
+
+_MATRIX = "tondo_matrix"
+_UNSEEN = "tondo: any other text"
+_TEXT_LISTS = ("cats_strings", "keys_strings")
+_READS_WORDS = ("RegexFullMatch", "StringNormalizer", "StringSplit", "TfIdfVectorizer", "Tokenizer")
+_FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
+PICKLE_HINT = "Import the scikit-learn pipeline itself, saved with joblib."
+
+
+@dataclass(frozen=True, slots=True)
+class InputColumn:
+    """One column of a model's inputs. ``texts`` are those that it knows, None for numbers."""
+
+    name: str
+    element_type: int
+    texts: tuple[str, ...] | None = None
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether it holds integers or bools, which cannot be missing."""
+        return self.texts is None and self.element_type not in _FLOATS
+
+    @property
+    def is_float32(self) -> bool:
+        """Whether it has the type of the matrix."""
+        return bool(self.element_type == TensorProto.FLOAT)
+
+    @property
+    def categories(self) -> tuple[str, ...]:
+        """The categories of its column in a package."""
+        return (*(self.texts or ()), OTHER)
+
+
+def graph_inputs(graph: Any) -> list[Any]:
+    """The inputs of a graph, without its constants."""
+    constant = {tensor.name for tensor in graph.initializer}
+    return [entry for entry in graph.input if entry.name not in constant]
+
+
+def named_inputs(content: bytes) -> list[str]:
+    """The names of the columns if the model has several inputs; empty for any other file."""
+    try:
+        inputs = graph_inputs(onnx.load_model_from_string(content).graph)
+    except DecodeError:
+        return []  # the check of its structure says so
+    return [name for entry in inputs for name in _names(entry, 1)] if len(inputs) > 1 else []
+
+
+def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
+    """The columns of all inputs; ``width`` is for a single input that does not declare its own."""
+    try:
+        graph = onnx.load_model_from_string(content).graph
+    except DecodeError:
+        return []
+    inputs = graph_inputs(graph)
+    names = {entry.name: _names(entry, width if len(inputs) == 1 else 1) for entry in inputs}
+    texts = _known_texts(graph, {e.name: names[e.name] for e in inputs if _is_text(e)})
+    return [
+        InputColumn(name, _type(entry), tuple(sorted(texts[name])) if _is_text(entry) else None)
+        for entry in inputs
+        for name in names[entry.name]
+    ]
+
+
+def with_one_input(
+    content: bytes, width: int, missing: Mapping[str, str] | None = None, *, is_exact: bool = False
+) -> bytes:
+    """The model with one matrix of its input columns, as float32 unless it ``is_exact``.
+
+    ``missing`` has the text that stands for a missing one, by column. Damaged models stay as they
+    are, as do those that already read one float32 matrix.
+    """
+    columns = input_columns(content, width)
+    if not columns:
+        return content
+    model = onnx.load_model_from_string(content)
+    graph, inputs = model.graph, graph_inputs(model.graph)
+    if len(inputs) == 1 and columns[0].is_float32 and len(_sizes(inputs[0])) != 1:
+        return content
+    builder, remaining = _Builder(graph), list(enumerate(columns))
+    for entry in inputs:
+        count = len(_names(entry, len(columns) if len(inputs) == 1 else 1))
+        builder.feed(entry, remaining[:count], missing or {})
+        del remaining[:count]
+    kind = TensorProto.DOUBLE if is_exact else TensorProto.FLOAT
+    matrix = helper.make_tensor_value_info(_MATRIX, kind, [None, len(columns)])
+    others = [entry for entry in graph.input if entry not in inputs]
+    nodes = [*builder.nodes, *graph.node]
+    del graph.input[:], graph.node[:]
+    graph.input.extend([matrix, *others])
+    graph.node.extend(nodes)
+    require_opset(model)
+    return bytes(model.SerializeToString())
+
+
+def require_opset(model: Any) -> None:
+    """Lets a model use the standard operators, at least of the version that ``Where`` needs."""
+    used = [each for each in model.opset_import if each.domain in ("", "ai.onnx")]
+    if not used:
+        model.opset_import.append(helper.make_opsetid("", 15))
+    for each in used:
+        each.version = max(each.version, 9)
+
+
+class _Builder:
+    """Makes the nodes that compute a graph's inputs from the matrix."""
+
+    def __init__(self, graph: Any) -> None:
+        self.nodes: list[Any] = []
+        self._graph = graph
+
+    def feed(
+        self, entry: Any, columns: Sequence[tuple[int, InputColumn]], missing: Mapping[str, str]
+    ) -> None:
+        """Computes an input from its columns, which come with their indexes in the matrix."""
+        is_flat = len(_sizes(entry)) == 1
+        if not _is_text(entry):
+            values = self._gather([index for index, _ in columns], is_flat)
+            self.nodes.append(helper.make_node("Cast", [values], [entry.name], to=_type(entry)))
+            return
+        texts = []
+        for index, column in columns:
+            table = [*(column.texts or ()), _UNSEEN, missing.get(column.name, "")]
+            code = self._node("Cast", self._gather([index], is_flat), to=TensorProto.FLOAT)
+            last = self._constant(np.array(len(table) - 1, np.float32))
+            code = self._node("Where", self._node("IsNaN", code), last, code)
+            code = self._node("Cast", code, to=TensorProto.INT64)
+            texts.append(self._node("Gather", self._constant(np.array(table, object)), code))
+        self.nodes.append(helper.make_node("Concat", texts, [entry.name], axis=0 if is_flat else 1))
+
+    def _gather(self, indexes: Sequence[int], is_flat: bool) -> str:
+        chosen = np.array(indexes[0] if is_flat else indexes, np.int64)
+        return self._node("Gather", _MATRIX, self._constant(chosen), axis=1)
+
+    def _constant(self, values: Any) -> str:
+        name = f"{_MATRIX}_constant_{len(self._graph.initializer)}"
+        self._graph.initializer.append(numpy_helper.from_array(values, name))
+        return name
+
+    def _node(self, operator: str, *inputs: str, **attributes: Any) -> str:
+        name = f"{_MATRIX}_value_{len(self.nodes)}"
+        self.nodes.append(helper.make_node(operator, list(inputs), [name], **attributes))
+        return name
+
+
+def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:
+    """The texts that each column of the text inputs is compared with.
+
+    Raises DamagedData if the model does more with texts than to compare them.
+    """
+    constants = {tensor.name: tensor for tensor in graph.initializer}
+    constants |= {n.output[0]: n.attribute[0].t for n in graph.node if n.op_type == "Constant"}
+    known: dict[str, set[str]] = defaultdict(set)
+    # For each tensor of texts, the input columns that each of its own columns may hold.
+    sources = {name: [{column} for column in columns] for name, columns in inputs.items()}
+    for node in graph.node:
+        read = [part for name in node.input for part in sources.get(name, ())]
+        if not read:
+            continue
+        columns, attributes = set().union(*read), {each.name: each for each in node.attribute}
+        is_cast = node.op_type == "Cast" and attributes["to"].i != TensorProto.STRING
+        if is_cast or node.op_type in _READS_WORDS:
+            raise DamagedData(
+                f"it parses the texts of {', '.join(sorted(columns))} with {node.op_type}, but "
+                "text inputs of ONNX models must be categories",
+                PICKLE_HINT,
+            )
+        lists = [attributes[name].strings for name in _TEXT_LISTS if name in attributes]
+        lists += [constants[name].string_data for name in node.input if name in constants]
+        for column in columns:
+            known[column].update(text.decode() for texts in lists for text in texts)
+        is_encoder = "values_strings" not in attributes and attributes.keys() & {*_TEXT_LISTS}
+        if not is_encoder and node.op_type not in ("Equal", "Shape"):
+            parts = _selected(node, read, constants) or [columns]
+            sources |= dict.fromkeys(node.output, parts)
+    return known
+
+
+def _selected(node: Any, read: list[set[str]], constants: Mapping[str, Any]) -> list[set[str]]:
+    """The sources of the columns that a node joins or selects; empty if that is not known."""
+    is_by_column = any(each.name == "axis" and each.i in (1, -1) for each in node.attribute)
+    if node.op_type == "Identity" or (node.op_type == "Concat" and is_by_column):
+        return read if all(len(part) == 1 for part in read) else []
+    selects = node.op_type == "ArrayFeatureExtractor" or (node.op_type == "Gather" and is_by_column)
+    if selects and node.input[1] in constants:
+        indexes = numpy_helper.to_array(constants[node.input[1]]).ravel().tolist()
+        if all(0 <= index < len(read) for index in indexes):
+            return [read[index] for index in indexes]
+    return []
+
+
+def _names(entry: Any, default: int) -> list[str]:
+    """The names of an input's columns, of which it has ``default`` unless it says otherwise."""
+    sizes = _sizes(entry)
+    width = 1 if len(sizes) == 1 else (sizes[1] if sizes else 0) or default
+    return [entry.name] if width == 1 else [f"{entry.name}[{item}]" for item in range(width)]
+
+
+def _sizes(entry: Any) -> list[int]:
+    return [size.dim_value for size in entry.type.tensor_type.shape.dim]
+
+
+def _type(entry: Any) -> int:
+    return int(entry.type.tensor_type.elem_type)
+
+
+def _is_text(entry: Any) -> bool:
+    return bool(_type(entry) == TensorProto.STRING)

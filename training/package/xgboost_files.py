@@ -1,0 +1,133 @@
+"""Reads the categories in a model file of XGBoost, and reorders its classes, as plain data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from itertools import accumulate, pairwise
+from typing import Any
+
+import numpy as np
+import orjson
+
+from tondo.features.errors import DamagedData
+from tondo.training.package.structure.forest import LEAF
+
+Learner = Mapping[str, Any]
+_INTEGERS = dict(enumerate((f"{u}int{bits}" for bits in (8, 16, 32, 64) for u in ("", "u")), 9))
+"""The integer types by XGBoost's numbers for them."""
+
+
+def trees_of(learner: Learner) -> Any:
+    """The part of a model that has its trees and categories."""
+    booster = learner["gradient_booster"]
+    return booster.get("gbtree", booster)["model"]
+
+
+def scores_per_row(learner: Learner) -> int:
+    """How many numbers a model returns for a row."""
+    about = learner["learner_model_param"]
+    return max(int(about["num_class"]), int(about.get("num_target", 1)), 1)
+
+
+def quantile_levels(learner: Learner) -> list[float]:
+    """The levels of a model's quantiles; empty for other objectives."""
+    levels = learner["objective"].get("quantile_loss_param", {}).get("quantile_alpha", "[]")
+    return [float(level) for level in levels.strip("[]()").split(",") if level.strip()]
+
+
+def category_splits(learner: Learner) -> set[int]:
+    """The inputs that the trees split by category."""
+    return {
+        int(tree["split_indices"][node])
+        for tree in trees_of(learner).get("trees", ())
+        for node in tree["categories_nodes"]
+    }
+
+
+def stored_categories(
+    learner: Learner, texts_of: Callable[[int], Sequence[object]]
+) -> dict[int, list[Any]]:
+    """The pandas categories of each input that has some, which XGBoost stores since version 3.1.
+
+    ``texts_of`` returns the family's values of an input. Raises DamagedData if names are cut off.
+    """
+    categories: dict[int, list[Any]] = {}
+    for index, stored in enumerate(trees_of(learner).get("cats", {}).get("enc", ())):
+        values = np.asarray(stored["values"], np.int64)
+        if len(stored.get("offsets", ())) > 1:
+            content, offsets = values.astype(np.uint8).tobytes(), [*map(int, stored["offsets"])]
+            texts = _texts(content, offsets, partial(texts_of, index))
+            if texts is None:
+                name = (learner.get("feature_names") or {index: index})[index]
+                raise DamagedData(
+                    f"XGBoost cut off the category names of {name}, as it does if they are not "
+                    "ASCII, and the family's rows do not have the missing ones",
+                    "Encode the column with OrdinalEncoder in a scikit-learn pipeline, and import "
+                    "that.",
+                )
+            categories[index] = texts
+        elif values.size:
+            categories[index] = values.tolist()
+    return categories
+
+
+def category_dtype(learner: Learner, index: int) -> str | None:
+    """The type of an input's categories if they are integers, which new rows must have too."""
+    return _INTEGERS.get(trees_of(learner)["cats"]["enc"][index].get("type"))
+
+
+def _texts(
+    content: bytes, offsets: Sequence[int], family: Callable[[], Sequence[object]]
+) -> list[str] | None:
+    """Splits the names of categories; None if they cannot be recovered.
+
+    XGBoost 3.2 counts characters in the offsets but stores only that many bytes, so the end of
+    non-ASCII names is lost. The family's texts complete them if there is only one way to do so.
+    """
+    bounds = list(pairwise(offsets))
+    by_bytes = [content[start:end].decode(errors="replace") for start, end in bounds]
+    if content.isascii():
+        return by_bytes
+    known = {text for text in family() if isinstance(text, str)}
+    whole = content.decode(errors="ignore")
+    by_characters = [whole[start:end] for start, end in bounds if end <= len(whole)]
+    is_valid = "".join(by_bytes).encode() == content
+    if is_valid and len(known.intersection(by_bytes)) > len(known.intersection(by_characters)):
+        return by_bytes
+    others = sorted(known.difference(by_characters))
+    rest = [
+        [text for text in others if len(text) == end - start and text.startswith(whole[start:])]
+        for start, end in bounds[len(by_characters) :]
+    ]
+    unique = [texts[0] for texts in rest if len(texts) == 1]
+    for names in (by_characters + unique, sorted(known)):  # pandas sorts categories by default
+        is_same = [0, *accumulate(map(len, names))] == list(offsets)
+        if (
+            is_same
+            and len(set(names)) == len(names)
+            and "".join(names).encode().startswith(content)
+        ):
+            return names
+    return None
+
+
+def select_classes(learner: Learner, indexes: Sequence[int]) -> None:
+    """Changes a model to return these classes in this order; class 0 negates a binary model."""
+    about, model = learner["learner_model_param"], trees_of(learner)
+    base = np.atleast_1d(orjson.loads(about["base_score"]))
+    if len(indexes) > 1:
+        model["tree_info"] = [indexes.index(part) for part in model["tree_info"]]
+        base = base[list(indexes)] if len(base) > 1 else base
+    elif learner["objective"]["name"] in ("binary:logistic", "reg:logistic"):
+        base = 1 - base
+        for tree in model["trees"]:
+            nodes = zip(tree["split_conditions"], tree["left_children"], strict=True)
+            tree["split_conditions"] = [-value if left == LEAF else value for value, left in nodes]
+            tree["base_weights"] = [-weight for weight in tree["base_weights"]]
+    else:
+        raise DamagedData(
+            f"its objective {learner['objective']['name']} has no class 0",
+            "Leave out --positive-class.",
+        )
+    about["base_score"] = orjson.dumps(base.tolist()).decode()

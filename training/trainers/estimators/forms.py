@@ -1,0 +1,243 @@
+"""Works out the types and the values of the columns that an estimator was fitted on."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from tondo.features.errors import BadInput
+from tondo.training.package import lightgbm_files, xgboost_files
+from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn
+from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
+from tondo.training.package.structure.ubjson import read_ubjson
+from tondo.training.trainers.estimators.readers import Reader
+
+Form = dict[str, Any]
+"""The type of a column, as ``typed`` in ``own_code.estimator`` reads it."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Forms:
+    """The columns for an estimator, the forms of those that need one, and remarks about them."""
+
+    columns: tuple[MatrixColumn, ...]
+    by_name: Mapping[str, Form]
+    remarks: Sequence[str] = ()
+
+
+def forms_of(readers: Sequence[Reader], columns: Sequence[MatrixColumn], rows: FamilyRows) -> Forms:
+    """Converts the columns of an imported estimator. Raises BadInput if one cannot be converted."""
+    by_name = {column.name: column for column in columns}
+    encoded, converted, forms, remarks = encoder_categories(readers), [], {}, []
+    pandas = dict(pair for reader in readers for pair in _pandas_categories(reader, by_name, rows))
+    form: Form | None
+    for name, column in by_name.items():
+        own = [reader for reader in readers if name in reader.names]
+        if name in pandas:
+            column = as_categories(column, pandas[name], rows)
+            form = _spelled("category", column, pandas[name]) | _category_options(own, name)
+        elif name in encoded:
+            column, form = _encoded(column, encoded[name], own, rows)
+            if len({each is None for each in encoded[name] if _is_missing(each)}) > 1:
+                remarks.append(f"it tells None from NaN in {name}, and gets NaN if that is missing")
+        else:
+            column, form = _plain(column, own, rows)
+        converted.append(column)
+        if form:
+            forms[name] = form
+    return Forms(tuple(converted), forms, remarks)
+
+
+def encoder_categories(readers: Sequence[Reader]) -> dict[str, Any]:
+    """The array of categories that encoders know for each column, with None or NaN if they do."""
+    known: dict[str, Any] = {}
+    for reader in readers:
+        for name, categories in _encoders(reader):
+            if name in known:
+                new = [each for each in categories.tolist() if each not in known[name].tolist()]
+                categories = np.append(known[name], np.array(new, categories.dtype))
+            if name is not None:
+                known[name] = categories
+    return known
+
+
+def notable_values(readers: Sequence[Reader]) -> dict[str, list[Any]]:
+    """For each column, the values that mean something special: categories, and missing values."""
+    values = defaultdict(list)
+    for name, categories in encoder_categories(readers).items():
+        values[name] += [each for each in categories.tolist() if not _is_missing(each)]
+    for reader in readers:
+        for attribute in ("missing", "missing_values"):
+            marker = getattr(reader.step, attribute, None)
+            if isinstance(marker, str | int | float) and marker == marker:
+                for name in filter(None, reader.names):
+                    values[name].append(marker)
+    return values
+
+
+def split_thresholds(readers: Sequence[Reader]) -> dict[str, list[float]]:
+    """For each column, the thresholds at which trees split it."""
+    thresholds = defaultdict(list)
+    for reader in readers:
+        for index, threshold in _splits(reader):
+            if name := _name(reader, index):
+                thresholds[name].append(threshold)
+    return thresholds
+
+
+def _splits(reader: Reader) -> Iterator[tuple[int, float]]:
+    step = reader.step
+    if reader.library == "lightgbm":
+        for index, values in lightgbm_files.split_thresholds(lightgbm_text(step)).items():
+            yield from ((index, value) for value in values.tolist())
+    elif reader.library == "xgboost":
+        for tree in xgboost_files.trees_of(_learner(step)).get("trees", ()):
+            inner = (tree["left_children"] >= 0) & (tree["split_type"] == 0)
+            yield from _pairs(tree["split_indices"][inner], tree["split_conditions"][inner])
+    elif hasattr(step, "tree_"):
+        inner = step.tree_.feature >= 0
+        yield from _pairs(step.tree_.feature[inner], step.tree_.threshold[inner])
+    elif getattr(step, "is_categorical_", True) is None:  # else it has reordered its inputs
+        for tree in (tree for trees in getattr(step, "_predictors", ()) for tree in trees):
+            inner = tree.nodes[tree.nodes["is_leaf"] == 0]
+            yield from _pairs(inner["feature_idx"], inner["num_threshold"])
+
+
+def _pairs(indexes: Any, thresholds: Any) -> Iterator[tuple[int, float]]:
+    return zip(indexes.tolist(), thresholds.tolist(), strict=True)
+
+
+def lightgbm_text(model: Any) -> str:
+    """The model file of an estimator or a booster of LightGBM, up to its best round."""
+    return str(getattr(model, "booster_", model).model_to_string())
+
+
+def xgboost_booster(model: Any) -> Any:
+    """The booster of an estimator of XGBoost, or the booster itself."""
+    return model.get_booster() if hasattr(model, "get_booster") else model
+
+
+def _learner(model: Any) -> Any:
+    return read_ubjson(bytes(xgboost_booster(model).save_raw("ubj")))["learner"]
+
+
+def _name(reader: Reader, index: int) -> str | None:
+    return reader.names[index] if index < len(reader.names) else None
+
+
+def _encoders(reader: Reader) -> Iterator[tuple[str | None, Any]]:
+    step = reader.step
+    if reader.library != "sklearn":
+        return
+    indexes: Any = range(len(reader.names))
+    if getattr(step, "is_categorical_", None) is not None:  # histogram boosting has its own encoder
+        indexes = np.flatnonzero(step.is_categorical_).tolist()
+        step = step._preprocessor.named_transformers_["encoder"]
+    for index, categories in zip(indexes, getattr(step, "categories_", ()), strict=False):
+        yield _name(reader, index), categories
+
+
+def _pandas_categories(
+    reader: Reader, columns: Mapping[str, MatrixColumn], rows: FamilyRows
+) -> Iterator[tuple[str, list[Any]]]:
+    """The columns that XGBoost or LightGBM got as pandas categories, with those."""
+
+    def column(index: int) -> MatrixColumn | None:
+        return columns.get(_name(reader, index) or "")
+
+    def texts(index: int) -> list[Any]:
+        found = column(index)
+        return [] if found is None else rows.distinct(found)
+
+    stored: Mapping[int, list[Any]] = {}
+    if reader.library == "lightgbm":
+        text = lightgbm_text(reader.step)
+        count = len(lightgbm_files.field(text, "feature_names"))
+        stored = lightgbm_files.stored_categories(text, [*map(column, range(count))], rows)
+    elif reader.library == "xgboost":
+        learner = _learner(reader.step)
+        stored = xgboost_files.stored_categories(learner, texts)
+        for index in xgboost_files.category_splits(learner) - stored.keys():
+            if (name := _name(reader, index)) and learner.get("feature_names"):
+                raise BadInput(
+                    f"the model splits {name} by category, and does not say what its codes mean",
+                    "Fit it on pandas categories with XGBoost 3.1 or later, which saves their "
+                    "names.",
+                )
+    return ((name, values) for index, values in stored.items() if (name := _name(reader, index)))
+
+
+def _category_options(readers: Sequence[Reader], name: str) -> Form:
+    """Whether a column's categories are ordered, and their type if it matters."""
+    options: Form = {"ordered": False, "category_dtype": None}
+    for reader in readers:
+        if reader.library == "lightgbm":  # it splits ordered categories as numbers
+            ranges = lightgbm_files.field(lightgbm_text(reader.step), "feature_infos")
+            options["ordered"] = ranges[reader.names.index(name)].startswith("[")
+        elif reader.library == "xgboost":
+            learner, index = _learner(reader.step), reader.names.index(name)
+            options["category_dtype"] = xgboost_files.category_dtype(learner, index)
+    return options
+
+
+def _spelled(dtype: str, column: MatrixColumn, categories: Sequence[Any]) -> Form:
+    return {"dtype": dtype, "texts": list(column.categories or ()), "categories": list(categories)}
+
+
+def _encoded(
+    column: MatrixColumn, categories: Any, readers: Sequence[Reader], rows: FamilyRows
+) -> tuple[MatrixColumn, Form | None]:
+    """A column that an encoder reads, which compares values by their type too."""
+    values = categories.tolist()
+    known = [each for each in values if not _is_missing(each)]
+    has_nan = any(each != each for each in values)
+    is_none = _imputes_none(readers) or (None in values and not has_nan)
+    if any(isinstance(each, str) for each in known) or (rows.dtype(column) == TEXT and not known):
+        known = [each for each in known if isinstance(each, str)]
+        if rows.dtype(column) == TEXT:
+            return column, {"dtype": "object", "none": is_none}
+        column = as_categories(column, known, rows)
+        return column, {**_spelled("object", column, known), "none": is_none}
+    column = as_numbers(column, rows)
+    if categories.dtype == object:
+        return column, {"dtype": "object", "none": is_none}
+    return column, {"dtype": "float32"} if categories.dtype == np.float32 else None
+
+
+def _plain(
+    column: MatrixColumn, readers: Sequence[Reader], rows: FamilyRows
+) -> tuple[MatrixColumn, Form | None]:
+    """A column whose values the estimator does not list."""
+    dtype = rows.dtype(column)
+    if dtype == TEXT and readers and all(map(_reads_numbers, readers)):
+        return as_numbers(column, rows), None
+    if dtype == TEXT:
+        return column, {"dtype": "object", "none": True} if _imputes_none(readers) else None
+    if dtype not in NUMERIC or not any(reader.runs_user_code for reader in readers):
+        return column, None
+    # pandas reads integers and bools as such unless some are missing.
+    is_imputed = any(hasattr(reader.step, "statistics_") for reader in readers)
+    if dtype == "float" or rows.values(column).null_count or (is_imputed and dtype == "bool"):
+        return column, None
+    return column, {"dtype": "int64" if dtype == "int" else "bool"}
+
+
+def _reads_numbers(reader: Reader) -> bool:
+    """Whether a step was fitted on numbers, or only hands its inputs to other steps."""
+    step = reader.step
+    if hasattr(step, "statistics_"):
+        return bool(step.statistics_.dtype != object)
+    reads_words = hasattr(step, "build_analyzer") or type(step).__name__ == "FeatureHasher"
+    return not (reader.runs_user_code or reads_words)
+
+
+def _imputes_none(readers: Sequence[Reader]) -> bool:
+    return any(getattr(reader.step, "missing_values", np.nan) is None for reader in readers)
+
+
+def _is_missing(value: Any) -> bool:
+    return bool(value is None or value != value)

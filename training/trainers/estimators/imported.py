@@ -1,0 +1,147 @@
+"""Makes a model of an estimator that was fitted elsewhere, in the process that unpickled it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from tondo.features.errors import BadInput
+from tondo.training.package import lightgbm_files
+from tondo.training.package.class_matching import confirm_match, match_classes
+from tondo.training.package.columns import MatrixColumn, compile_table
+from tondo.training.package.file_columns import has_names, match_columns
+from tondo.training.package.fitted_types import as_numbers
+from tondo.training.package.intake import KINDS, Expected, GivenModel, tried
+from tondo.training.package.own_code.values import kinds_of
+from tondo.training.trainers.estimators.forms import forms_of, lightgbm_text, xgboost_booster
+from tondo.training.trainers.estimators.readers import (
+    Reader,
+    input_names_of,
+    readers_of,
+    used_names,
+)
+from tondo.training.trainers.given import MEDIAN, ImportOptions, family_rows, file_model
+from tondo.training.trainers.port import FittedModel
+from tondo.training.trainers.sklearn import Usage, check_probabilities, model_of
+
+if TYPE_CHECKING:
+    from tondo.training.dataset import Dataset
+
+
+def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> FittedModel:
+    """The model of an estimator or a booster. Raises BadInput if it does not fit the family."""
+    library, is_booster = Reader(estimator, ()).library, type(estimator).__name__ == "Booster"
+    names = input_names_of(estimator)
+    names = names if has_names(names, dataset.inputs) else []
+    used = used_names(estimator, names) if names else []
+    dataset = reading(dataset, used, _input_count(estimator))
+    if is_booster and library == "xgboost":  # it reads no data frames, and has nothing but its file
+        return _native(estimator, library, dataset, options, ())
+    classes = _classes(estimator, dataset, is_booster=is_booster)
+    match = match_classes(classes, dataset.answer, options.classes)
+    readers = readers_of(estimator, names or [column.name for column in dataset.inputs])
+    usage = Usage(bool(names), match.indexes if match else None, readers, dtype="float64")
+    native = partial(_native, estimator, library, dataset, options, classes)
+    remarks: list[str] = []
+    if names:
+        forms = forms_of(readers, dataset.inputs, family_rows(dataset))
+        dataset, remarks = replace(dataset, inputs=forms.columns), [*forms.remarks]
+        usage = replace(usage, forms=forms.by_name)
+    is_native = library in ("lightgbm", "xgboost")
+    fitted = model_of(estimator, dataset, usage, native if is_native else None)
+    assert fitted.expected is not None
+    remarks.append(confirm_match(match, dataset.answer, fitted.expected, dataset.validate.label))
+    if options.fill not in ("", MEDIAN):
+        remarks.append(f"--fill {options.fill} has no effect: it is only for ONNX files")
+    remarks = [remark for remark in remarks if remark not in fitted.remark]
+    return replace(fitted, remark="; ".join(filter(None, [fitted.remark, *remarks])))
+
+
+def reading(dataset: Dataset, names: Sequence[str], count: int | None) -> Dataset:
+    """The dataset with the inputs that a model names, or else with ``count`` numbers."""
+    return _named(dataset, names) if names else _numbers(dataset, count)
+
+
+def _named(dataset: Dataset, names: Sequence[str]) -> Dataset:
+    """The dataset with the inputs that an estimator names, under its names."""
+    inputs = zip(match_columns(names, (), dataset.inputs), names, strict=True)
+    return replace(dataset, inputs=tuple(replace(column, name=name) for column, name in inputs))
+
+
+def _numbers(dataset: Dataset, count: int | None) -> Dataset:
+    """The dataset with its numbers only, which a model without names reads in their order."""
+    kinds = kinds_of(dataset.plan, dataset.columns)
+    columns = tuple(c for c in dataset.columns if kinds[c.name] == "number")
+    if count == len(kinds) != len(columns) and "list" not in kinds.values():
+        columns = tuple(as_numbers(column, family_rows(dataset)) for column in dataset.columns)
+    if count not in (None, len(columns)) or not columns:
+        listed = ", ".join(column.name for column in columns)
+        raise BadInput(
+            f"it reads {count or 'its'} columns without names, not the {len(columns)} numbers of "
+            f"the family: {listed}",
+            "Train it with a data frame, or declare its columns in model.py in their order.",
+        )
+    return replace(_with_columns(dataset, columns), inputs=columns)
+
+
+def _with_columns(dataset: Dataset, columns: Sequence[MatrixColumn]) -> Dataset:
+    prepare = compile_table(dataset.plan, columns)
+    return dataset.reading(columns, lambda part: prepare(part.table))
+
+
+def _input_count(estimator: Any) -> int | None:
+    for method in ("num_feature", "num_features"):  # of the boosters of LightGBM and XGBoost
+        if hasattr(estimator, method):
+            return int(getattr(estimator, method)())
+    return getattr(estimator, "n_features_in_", None)
+
+
+def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]:
+    """The classes of its probabilities. Raises BadInput if the family needs some that it lacks."""
+    if dataset.answer.kind not in ("probability", "classes"):
+        return []
+    if is_booster:
+        text = lightgbm_text(estimator)
+        if not lightgbm_files.field(text, "objective"):
+            raise BadInput(
+                "the model has an objective of its own, so its scores are not probabilities",
+                "Turn them into probabilities in a class of your own: see custom_model.",
+            )
+        return list(range(max(2, estimator.num_model_per_iteration())))
+    check_probabilities(estimator)
+    classes = getattr(estimator, "classes_", ())
+    if any(np.ndim(each) for each in classes):
+        raise BadInput(
+            "the model predicts several labels, but the family has one",
+            "Select one of them in a class of your own: see custom_model.",
+        )
+    return [each.item() if isinstance(each, np.generic) else each for each in classes]
+
+
+def _native(
+    model: Any, library: str, dataset: Dataset, options: ImportOptions, classes: Sequence[Any]
+) -> FittedModel:
+    """The model as its library's own file, which is served faster, and has exact explanations."""
+    with TemporaryDirectory() as folder:
+        if library == "lightgbm":
+            file = Path(folder, "model.txt")
+            file.write_text(lightgbm_text(model), "utf-8")
+        else:
+            file, booster = Path(folder, "model.ubj"), xgboost_booster(model).copy()
+            booster.set_attr(scikit_learn="{}")
+            if xgboost_booster(model) is model:  # unlike an estimator, it predicts with all rounds
+                booster.set_attr(best_iteration=None)
+            booster.save_model(file)
+        dataset, options = replace(dataset, columns=dataset.inputs), replace(options, fill="")
+        return file_model(file, dataset, options, classes=classes, load=load_here)
+
+
+def load_here(file: Path, expected: Expected) -> GivenModel:
+    """Does what ``take_in`` does, for callers that already are a child process."""
+    return GivenModel(KINDS[file.suffix], tried(file, expected))
