@@ -36,6 +36,7 @@ from tondo.features.naming import did_you_mean
 from tondo.features.plan import ServicePlan
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.reasons import reason
+from tondo.training.package.unknown import UNKNOWN
 
 Values = Sequence[object]
 PrepareRows = Callable[[Sequence[Values]], Matrix]
@@ -386,11 +387,9 @@ def _coded(columns: Sequence[MatrixColumn], to_matrix: PrepareRows) -> PrepareRo
     return prepare
 
 
-def code_of(codes: Mapping[str, int]) -> Callable[[Any], int | None]:
-    """A function that returns the code of a text, None if it counts as missing."""
-    other = codes.get(OTHER)
-    if other is None:
-        return codes.get
+def code_of(codes: Mapping[str, int]) -> Callable[[Any], float | None]:
+    """A function that returns the code of a text: None for none, and NaN if it has no code."""
+    other = codes.get(OTHER, UNKNOWN)
     return lambda text: None if text is None else codes.get(text, other)
 
 
