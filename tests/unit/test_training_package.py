@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import subprocess
 import sys
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from tests.learnable_flights import flights_frame, flights_plan
 from tondo.features import col, lit, query_time, ref
 from tondo.features.errors import BadInput, Conflict, DamagedData, DefinitionError, NotFound
 from tondo.features.language.expressions import Expr
+from tondo.features.language.zones import DATABASE_VERSION
 from tondo.training.package import (
     Package,
     PackageContent,
@@ -30,6 +32,8 @@ from tondo.training.package import (
     write_package,
 )
 from tondo.training.package.answer import Answer
+from tondo.training.package.columns import MatrixColumn
+from tondo.training.package.manifest import manifest_of
 from tondo.training.package.parity import TOLERANCE
 from tondo.training.package.samples import PREDICTION, rows_of, scores_of, write_samples
 
@@ -238,3 +242,15 @@ def test_packages_and_gallery_load_no_trainer() -> None:
         [sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=True
     )
     assert done.stdout.split("\n")[:2] == ["[]", "[]"]
+
+
+def test_a_manifest_records_the_time_zone_database(
+    package: Package, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Only if it uses zones, which keeps other digests; another version is reported when read."""
+    assert "tzdata" not in package.manifest.data()
+    column = MatrixColumn("hour", col("at").in_zone("Asia/Tokyo").hour())
+    data = replace(package.manifest, columns=(column,)).data()
+    assert data["tzdata"] == DATABASE_VERSION
+    assert manifest_of(data | {"tzdata": "1999a"}).data()["tzdata"] == "1999a"
+    assert "trained with the time zone database 1999a" in caplog.text

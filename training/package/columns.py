@@ -34,6 +34,7 @@ from tondo.features.language.expressions import Call, Col, Expr, QueryTime, Ref,
 from tondo.features.language.types import infer
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ServicePlan
+from tondo.features.resolution import over_outputs
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.reasons import reason
 from tondo.training.package.unknown import UNKNOWN
@@ -111,7 +112,7 @@ def token_columns(
     texts = {name: Col(name) for name, dtype in schema.items() if dtype == TEXT}
     matrix = []
     for name, declared in (texts if columns is None else columns).items():
-        expr = _plain(declared)
+        expr = over_outputs(plan, _plain(declared))
         if _checked(name, expr, schema, plan.name) != TEXT:
             raise DefinitionError(
                 f"column {name!r} is not a text, and a text model reads nothing else",
@@ -264,7 +265,7 @@ def _columns(
 ) -> tuple[MatrixColumn, ...]:
     schema, matrix = output_types(plan), []
     for name, declared in columns.items():
-        expr = _plain(declared)
+        expr = over_outputs(plan, _plain(declared))
         dtype = _checked(name, expr, schema, plan.name)
         length = _length(plan, expr.names()[0], rows) if dtype in LISTS else None
         categories = None

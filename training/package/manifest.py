@@ -10,6 +10,7 @@ from typing import Any
 import orjson
 
 from tondo.features.errors import DamagedData
+from tondo.features.language.zones import DATABASE_VERSION, uses_zones, warn_if_other_database
 from tondo.features.plan import ServicePlan
 from tondo.features.serial import canonical, from_data, to_data
 from tondo.training.package.answer import Answer, answer_of
@@ -52,6 +53,8 @@ class Manifest:
     answer: Answer
     parity: Parity
     primary_metric: str
+    tzdata: str = DATABASE_VERSION
+    """The version of the time zone database in training; stored only if ``in_zone`` is used."""
 
     @property
     def _is_latest(self) -> bool:
@@ -63,7 +66,7 @@ class Manifest:
         is_plain = all(each.categories is None and each.tokenizer is None for each in self.columns)
         is_first = self.answer.is_single and is_plain
         parts = {} if is_first else {"names": self.answer.names, "width": self.answer.width}
-        return {  # in this order, on which the digest depends
+        data = {  # in this order, on which the digest depends
             "format": 3 if self._is_latest else 1 if is_first else 2,
             **{name: getattr(self, name) for name in _PLAIN},
             "output": self.answer.kind,
@@ -72,6 +75,7 @@ class Manifest:
             "columns": [column_data(column) for column in self.columns],
             "parity": asdict(self.parity),
         }
+        return data | ({"tzdata": self.tzdata} if uses_zones(data) else {})
 
 
 def column_data(column: MatrixColumn) -> list[Any]:
@@ -105,6 +109,8 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
         answer = answer_of(data)
     except (KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"the package manifest is incomplete: {error}") from error
+    plain["tzdata"] = data.get("tzdata", DATABASE_VERSION)
+    warn_if_other_database(plain["family"], plain["tzdata"])
     return Manifest(plan=plan, columns=columns, answer=answer, parity=parity, **plain)
 
 

@@ -1,0 +1,28 @@
+"""Durations give true values in the expressions of a model too."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pyarrow as pa
+import pytest
+
+import tondo.features as f
+from tests.unit.test_features_durations import LATE, NOW, view
+from tondo.training.package.columns import compile_table, matrix_columns
+from tondo.training.spine import _evaluated
+
+
+def test_columns_use_the_units_of_the_features() -> None:
+    """A feature in seconds is converted; a count has no unit of time."""
+    plan = f.resolve(f.Library.from_definitions([view()]), "v:*")
+    columns = matrix_columns(plan, {"days": f.ref("v:late") / f.days(1)})
+    assert compile_table(plan, columns)(pa.table({"v__late": [172_800.0]})).tolist() == [[2]]
+    with pytest.raises(f.DefinitionError, match="unit is not clear"):
+        matrix_columns(plan, {"x": f.ref("v:count") < f.days(1)})
+
+
+def test_labels_and_conditions_of_a_spine() -> None:
+    """Late by two days and by four."""
+    rows = pa.table({"at": [NOW, NOW], "due": [NOW - timedelta(2), NOW - timedelta(4)]})
+    assert _evaluated(f.days(3) < LATE, rows).to_pylist() == [False, True]
