@@ -65,7 +65,8 @@ def import_file(
             what = f"{request.file.name} was not written by tondo models export"
             raise BadInput(what, "Leave out --trust: other files have no signature.")
         return run_here(platform, request, advance)
-    if request.project or request.promote or request.fill or request.learned_until is not None:
+    options = request.project, request.promote, request.fill, request.positive_class
+    if any(options) or request.classes or request.learned_until is not None:
         raise BadInput(
             f"{request.file.name} is an exported version, which was evaluated where it was trained",
             "Leave out all options but --trust. Promote it with tondo models promote.",

@@ -73,7 +73,7 @@ def importing(model: CanvasModel, request: RunRequest, plan: ServicePlan) -> Can
 
     file, label = request.file, model.spine.labels().get("")
     assert file is not None
-    classes = ClassOptions(label)
+    classes = ClassOptions(label, request.positive_class, tuple(request.classes))
     if not is_pickle(file):
         model = with_inputs_of(file, inputs_of(file), model, plan)
     return replace(model, train=partial(_import, file, ImportOptions(request.fill, classes)))

@@ -109,6 +109,8 @@ class Import(BaseModel):
     fill: str = ""
     learned_until: Annotated[str | None, Field(alias="learnedUntil")] = None
     trust: Sequence[str] = ()
+    positive_class: Annotated[str, Field(alias="positiveClass")] = ""
+    classes: Sequence[str] = ()
 
 
 @operation("GET", "/models", Role.VIEWER, Scope.CHOSEN)
@@ -300,6 +302,8 @@ def import_model(
         promote=request.promote,
         file=Path(request.file),
         fill=request.fill,
+        positive_class=request.positive_class,
+        classes=tuple(request.classes),
         learned_until=read_as_of(request.learned_until) if request.learned_until else None,
     )
     return import_file(platform, run, request.trust, advance)

@@ -368,6 +368,13 @@ def import_model(
         list[str] | None,
         typer.Option(metavar="KEY", help="Accept versions exported by the installation with KEY."),
     ] = None,
+    positive_class: Annotated[
+        str, typer.Option(metavar="NAME", help="The class whose probability the family returns.")
+    ] = "",
+    classes: Annotated[
+        str,
+        typer.Option(metavar="A,B,…", help="The family's classes in the order of the model's."),
+    ] = "",
     output: OutputOption = Output.table,
 ) -> None:
     """Register a model that was trained elsewhere.
@@ -382,6 +389,8 @@ def import_model(
         trust=trust or (),
         promote=promote,
         fill=fill,
+        positive_class=positive_class,
+        classes=[name.strip() for name in classes.split(",")] if classes else (),
     )
     show_one(done, output, lambda: _import_text(done))
 
