@@ -37,6 +37,8 @@ _LONG_LABEL = re.compile(rf"\W*(?:{_TOTAL})\b.{{0,40}}|.{{0,40}}\b(?:{_TOTAL})\W
 _ONLY_LABEL = re.compile(rf"\b(?:{_SUBTOTAL})\b", re.IGNORECASE)
 """Words that are never a value."""
 _MAY_BE_LABEL = r"(?i)tota|summe|gesamt|ergebnis|合计|合計|总计|小计"
+_IN_LABELS = b"aAeE\xe5\xe8"
+"""Each of those words has one of these bytes, which numbers and dates lack."""
 _NOTE = re.compile(
     r"(?:#|\*+|//|--) ?[^\W\d]+ |```|©|[-=_*]{3}|\(?\d[\d,.]* (?:rows?|records?)\b|page \d"
     r"|(?:notes?|sources?|quelle|stand|filters?|applied filters)\s*:"
@@ -157,6 +159,9 @@ class _Sheet:
         for column in self._columns:
             # One search through all of a column's bytes is much faster than one for each cell.
             if (data := column.buffers()[2]) is None:
+                continue
+            text = data.to_pybytes()
+            if not any(byte in text for byte in _IN_LABELS):
                 continue
             ends = pa.py_buffer(np.array([0, data.size], np.int64))
             whole = pa.Array.from_buffers(pa.large_binary(), 1, [None, ends, data])

@@ -151,6 +151,24 @@ def test_a_dirty_cell_is_named_and_read_as_empty(tmp_path: Path, column: str, te
     assert 'event_time="booked_at"' in code_of(tmp_path / "project")
 
 
+@pytest.mark.parametrize(
+    ("form", "text"), [("%Y%m%d", "20250231"), ("%Y%m%d", "2025021"), ("%Y%m%d%H%M%S", "0")]
+)
+def test_a_dirty_cell_does_not_hide_times_in_digits(tmp_path: Path, form: str, text: str) -> None:
+    """The other numbers are still recognized."""
+    rows = [{"booked_at": f"{row['booked_at']:{form}}", "x": 1} for row in bookings()]
+    rows[7]["booked_at"] = text
+    (table,) = read_tables([write(tmp_path / "a.csv", rows)], Format())
+    assert (table.columns["booked_at"].dtype, table.columns["booked_at"].known) == ("time", 239)
+    assert f"row 8: booked_at is {text!r}" in table.notes[0]
+
+
+def test_infinity_is_a_number(tmp_path: Path) -> None:
+    """Even where it is frequent, as for intervals without an end."""
+    path = write(tmp_path / "a.csv", [{"until": value, "x": 1} for value in ["inf", 2.5] * 9])
+    assert read_tables([path], Format())[0].columns["until"].dtype == "float"
+
+
 def test_labels_in_several_spellings_are_one(tmp_path: Path) -> None:
     """Case, spaces, the form of accents, and other words for yes and no make no difference."""
     rows, saved = bookings(), bookings()
@@ -277,11 +295,13 @@ def test_a_file_per_month_is_one_table(tmp_path: Path, name: str, as_folder: boo
 
 
 def test_numbered_files_with_other_columns_are_other_tables(tmp_path: Path) -> None:
-    """So are the folders in a folder."""
+    """So are the folders in a folder, and versions of one file."""
+    for name in ("y_v1", "y_v2"):
+        write(tmp_path / f"{name}.csv", [{"id": 1, "e": 2}])
     for name, column in (("table1", "a"), ("table2", "b"), ("x/part-0", "c"), ("y/part-0", "d")):
         write(tmp_path / f"{name}.csv", [{"id": 1, column: 2}])
     names = [table.name for table in read_tables([tmp_path], Format())]
-    assert names == ["table1", "table2", "x", "y"]
+    assert names == ["table1", "table2", "x", "y", "y_v1", "y_v2"]
 
 
 @pytest.mark.thorough

@@ -6,9 +6,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.findings import NO_VALUES, Finding, Values
+from tondo.app.projects.draft.findings import NO_VALUES, RARE, Finding, Values
 from tondo.app.projects.draft.label_columns import as_labels
 from tondo.app.projects.draft.number_columns import are_whole, as_numbers
 from tondo.app.projects.draft.raw_columns import RawColumn
@@ -17,6 +18,7 @@ from tondo.app.projects.draft.time_columns import (
     date_order,
     is_like_dates,
     numbers_as_times,
+    odd_numbers,
 )
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import replaced
@@ -58,7 +60,11 @@ def table_types(
             if times is not None and times.dtype is None:
                 doubts += times.notes
             elif times is not None:
-                finding = replace(times, read_as=finding.read_as, notes=finding.notes + times.notes)
+                finding = replace(
+                    times,
+                    read_as=finding.read_as | times.read_as,
+                    notes=finding.notes + times.notes,
+                )
         if finding.is_serial:
             decimal = "," if raw.decimal == "," else format.decimal
             format = replace(format, dates=SERIAL, decimal=decimal)
@@ -149,6 +155,14 @@ def _as_times(
         [cast_column(column, part, finding.dtype) for part in (*parts, *raw.typed)]
     )
     times = numbers_as_times(raw.name, column, numbers, is_required=is_required)
+    if times is None and not raw.typed:
+        is_odd = pc.is_in(numbers, odd_numbers(numbers))
+        if 0 < is_odd.true_count <= RARE * len(numbers):
+            others = numbers.filter(pc.invert(is_odd))
+            times = numbers_as_times(raw.name, column, others, is_required=is_required)
+            if times is not None and times.dtype is not None:
+                odd = raw.texts().filter(is_odd).unique().to_pylist()
+                times.read_as_empty(raw, odd, "not a time")
     if is_required and (times is None or times.dtype is None):
         raise BadInput(
             f"{raw.files[0].name}: {raw.name} has numbers such as {numbers.drop_null()[0]}, which "

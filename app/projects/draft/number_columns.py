@@ -20,7 +20,10 @@ from tondo.features.reading.natural import CODES
 from tondo.features.reading.numbers import unit_of
 from tondo.training.leaks import is_named_like_an_id
 
-_NUMBER = r"^\s*[-+(\x{2212}]?[.,]?\d[\d.,'\x{2019}\s\x{a0}\x{202f}]*(?:[eE][-+]?\d+)?\)?\s*$"
+_NUMBER = (
+    r"(?i)^\s*[-+(\x{2212}]?"
+    r"(?:[.,]?\d[\d.,'\x{2019}\s\x{a0}\x{202f}]*(?:e[-+]?\d+)?|inf|infinity)\)?\s*$"
+)
 _SAMPLE = 1_000
 _FEW_VALUES = 20
 """Up to this many numbers may be the names of categories, together with such as 3+."""
@@ -67,6 +70,9 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
             raw, _stray(values, column, texts), "neither 0 nor 1, unlike all others"
         )
     if unit == "%":
+        # Without the sign, 12 may mean 12% or 1,200%.
+        unsigned = texts.filter(pc.match_substring_regex(texts, r"^[^%]*[1-9][^%]*$"))
+        finding.read_as_empty(raw, unsigned.to_pylist(), "not a percentage")
         finding.notes.append(f"{raw.name} has percentages: 12% is read, and requested, as 0.12.")
     return finding
 

@@ -24,6 +24,8 @@ from tondo.features.reading.table import open_file
 _WORD = re.compile(r"\d+|[^\W\d_]+")
 _PERIODS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "batch"})
 """Words that come before the number of a period or part."""
+_VERSION = re.compile(r"\(\d+\)$|(?<![a-z])(?:v|ver|version|rev|copy)[ _-]?\d+")
+"""Such files are probably copies of each other, and joining them would double their rows."""
 _SHARED = 0.6
 """The share of all their columns that files must have in common to be one table."""
 
@@ -88,6 +90,8 @@ def _name(text: str) -> str:
 def _series_name(path: Path) -> str:
     """A file's name without dates and numbers; that of its folder if nothing else is left."""
     stem = unicodedata.normalize("NFC", _stem(path)).casefold()
+    if _VERSION.search(stem):
+        return stem
     words = [] if re.match(r"part-\d", stem) else _WORD.findall(stem)
     kept = [
         word

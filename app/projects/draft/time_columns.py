@@ -185,6 +185,19 @@ def numbers_as_times(
     return _unsure(name, "times")
 
 
+def odd_numbers(numbers: pa.Array) -> pa.Array:
+    """The numbers that cannot be times like most others, such as 0 or 20251340."""
+    distinct = numbers.drop_null().unique()
+    middle = pc.approximate_median(numbers).as_py()
+    sizes = distinct.cast(pa.float64(), safe=False)
+    is_odd = pc.or_(pc.less(sizes, middle / 5), pc.greater(sizes, middle * 5))
+    if 1900e4 <= middle < 2100e4:
+        texts = distinct.cast(pa.string())
+        days = pc.strptime(texts, "%Y%m%d", "s", error_is_null=True)
+        is_odd = pc.not_equal(pc.strftime(days, "%Y%m%d"), texts).fill_null(True)
+    return distinct.filter(is_odd)
+
+
 def _unsure(name: str, what: str) -> Finding:
     return Finding(
         None, notes=[f"{name} is read as numbers. If they are {what}, add --time {name}."]
