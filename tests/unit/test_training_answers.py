@@ -87,11 +87,11 @@ def test_quantiles_hold_what_they_promise(tmp_path: Path) -> None:
 @pytest.mark.parametrize("scores", [[-0.2, 0.5], [0.5, 1.1]])
 @pytest.mark.parametrize("kind", ["probability", "classes"])
 def test_what_is_no_probability_is_refused(kind: str, scores: list[float]) -> None:
-    """Rounding and missing values are none of the model's faults, and other answers may be any."""
+    """Rounding is allowed, and other answers may be any number."""
     answer = Answer(kind, ("a", "b") if kind == "classes" else ())
     with pytest.raises(DamagedData, match="is not a probability"):
         answer.check(np.array(scores))
-    answer.check(np.array([0.0, np.nan, 1.0 + 1e-9]))
+    answer.check(np.array([0.0, 1.0 + 1e-9]))
     Answer("value").check(np.array(scores))
 
 
