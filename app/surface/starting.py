@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
@@ -37,6 +37,20 @@ def init(
     ahead: Annotated[
         str, typer.Option(metavar="DURATION", help="Forecast this far ahead, like 7d.")
     ] = "",
+    key: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMNS", help="Who or what a row is about, like store,item."),
+    ] = None,
+    link: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="COLUMN=COLUMN", help="Columns with the same keys: orders.buyer=people.id."
+        ),
+    ] = None,
+    keep: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMNS", help="Suspected leaks that are known in advance."),
+    ] = None,
     written: Any = None,
 ) -> None:
     """Create a small project, for your own data or with made-up data.
@@ -47,9 +61,23 @@ def init(
 
     with usage():
         if data:
-            files = [*data, *(more or [])]
-            decided = _draft(folder, project_name(folder), files, predict, ahead, time, written)
-        elif more or predict or ahead or time:
+            from tondo.app.projects.draft.project import draft_project
+            from tondo.features.reading.format import Format
+
+            decided = draft_project(
+                folder,
+                project_name(folder),
+                [*data, *(more or [])],
+                predict,
+                format=Format(**written),
+                ahead=read_duration(ahead) if ahead else 0,
+                time=time,
+                key=key or (),
+                link=link or (),
+                keep=keep or (),
+                ask=_ask,
+            )
+        elif more or predict or ahead or time or key or link or keep:
             raise BadInput("there is no data to learn from", "Name your files with --data.")
         else:
             make_project(folder, template, datetime.now(UTC))
@@ -59,24 +87,6 @@ def init(
     say(f"Created the project {folder.resolve().name} in {folder}. Next:")
     for command in (f"cd {shlex.quote(str(folder))}", "tondo deploy"):
         say(f"  {command}")
-
-
-def _draft(
-    folder: Path,
-    name: str,
-    data: Sequence[Path],
-    predict: str,
-    ahead: str,
-    time: str,
-    written: Mapping[str, str],
-) -> list[str]:
-    from tondo.app.projects.draft.project import draft_project
-    from tondo.features.reading.format import Format
-
-    ahead_us = read_duration(ahead) if ahead else 0
-    return draft_project(
-        folder, name, data, predict, format=Format(**written), ahead=ahead_us, time=time, ask=_ask
-    )
 
 
 def _ask(question: str, answers: Sequence[str]) -> str:

@@ -11,6 +11,7 @@ from tondo.app.projects.draft.choices import Choices
 from tondo.app.projects.draft.learner import learner_arguments
 from tondo.app.projects.draft.outcomes import Outcome
 from tondo.app.projects.draft.source_text import WIDTH, literal
+from tondo.app.projects.draft.splitting import balanced_seed
 from tondo.app.projects.draft.tables import Column
 from tondo.features.durations import DAY, SECOND
 
@@ -27,7 +28,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     spine += [f'time="{choices.time}"'] if choices.time else []
     spine += [f"label={_label(outcome)}"]
     imports, moments = [], ""
-    if choices.time:
+    if not choices.by:
         moments = f"{_moments(main.columns[choices.time], outcome)}\n\n"
         imports.append("from datetime import datetime\n")
         split = "TimeSplit(train=(START, VALIDATE), validate=(VALIDATE, TEST), test=(TEST, END))"
@@ -35,7 +36,8 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
         by = [literal(column) for column in choices.by]
         columns = by[0] if len(by) == 1 else f"({', '.join(by)})"
         shares = ", validate=0.15, test=0.2" if main.rows < _FEW_ROWS else ""
-        split = f"RandomSplit(by={columns}{shares})"
+        seed = balanced_seed(main, choices.by, *((0.15, 0.2) if shares else (0.1, 0.1)))
+        split = f"RandomSplit(by={columns}{shares}{f', seed={seed}' if seed else ''})"
     if outcome.happened is not None:
         imports.append("from tondo.features import col")
     names = ", ".join(sorted(["CanvasModel", "Gates", "Spine", split.partition("(")[0]]))
@@ -71,8 +73,9 @@ def _label(outcome: Outcome) -> str:
 
 def _moments(time: Column, outcome: Outcome) -> str:
     """Where training, validation and test begin, and where the test ends."""
-    known = np.asarray(outcome.column.values.is_valid())
-    times = np.sort(np.asarray(time.values.cast("int64"))[known])
+    times = np.sort(
+        np.asarray(time.values.filter(outcome.column.values.is_valid()).drop_null().cast("int64"))
+    )
     last = len(times) - 1
     moments = [int(times[int(share * last)]) for share in (0.0, *_SHARES, 1.0)]
     step = DAY if moments[3] - moments[0] > 30 * DAY else SECOND

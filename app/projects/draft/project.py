@@ -2,23 +2,24 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.choices import Choices, Facts, History, choose
+from tondo.app.projects.draft.calendar_features import calendar_notes
+from tondo.app.projects.draft.choices import Choices, choose
+from tondo.app.projects.draft.column_names import find_column
+from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
 from tondo.app.projects.draft.outcomes import Outcome
 from tondo.app.projects.draft.source_text import word
-from tondo.app.projects.draft.tables import SERIES, Table, read_tables
+from tondo.app.projects.draft.tables import Table, read_tables
 from tondo.app.projects.draft.writing import files
+from tondo.app.projects.gitignore import write_gitignore
 from tondo.features.reading.format import Format
 
-Ask = Callable[[str, Sequence[str]], str]
-"""Asks the user to choose one of the answers; returns "" if there is no terminal."""
 _ANSWERS = {
     "probability": "The probability that {} is {}",
     "classes": "Which {} it is",
@@ -35,29 +36,41 @@ def draft_project(
     format: Format,
     ahead: int = 0,
     time: str = "",
-    ask: Ask = lambda question, answers: "",
+    key: str | Sequence[str] = (),
+    link: str | Sequence[str] = (),
+    keep: str | Sequence[str] = (),
+    ask: Ask = no_answer,
 ) -> list[str]:
     """Writes the project with a copy of the data, and returns what was decided.
 
-    Raises BadInput or NotFound, and then writes nothing.
+    ``key`` names the columns that say who or what a row is about. Each ``link`` names two columns
+    with the same keys, as in ``orders.buyer=people.id``. ``keep`` names columns or tables that look
+    like leaks but are known in advance. Raises BadInput or NotFound, and then writes nothing.
     """
-    tables = read_tables(data, format)
-    predict = predict or _asked(tables, ask)
-    choices = choose(tables, predict, ahead, time)
+    tables = read_tables(data, format, time, predict)
+    main, label = find_column(tables, predict or _asked(tables, ask), "--predict")
+    predicted = main.name, label.name
+    guidance = read_guidance(
+        tables, predicted, key=_several(key), link=_several(link), keep=_several(keep), ask=ask
+    )
+    choices = choose(tables, predicted, ahead, _time_column(main, time), guidance)
     texts = files(name, choices, question(choices.outcome))
     for path, text in texts.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
         (folder / path).write_text(text, "utf-8")
-    about: list[History | Facts] = [*choices.histories, *choices.facts]
-    used = {choices.main.name, *(each.table.name for each in about)}
+    write_gitignore(folder)
     (folder / "data").mkdir()
-    for table in tables:
-        if table.name == choices.main.name and SERIES in choices.main.columns:
-            columns = {each.name: each.values for each in choices.main.columns.values()}
+    for table, _ in choices.sources().values():
+        if table.name in choices.prepared:
+            columns = {each.name: each.values for each in table.columns.values()}
             pq.write_table(pa.table(columns), folder / "data" / f"{table.name}.parquet")
-        elif table.name in used:
-            _copy(table.path, folder / "data", table.name)
-    return [*_decided(choices), *_unread(tables, used)]
+        else:
+            table.copy_to(folder / "data")
+    return [*_decided(choices), *_unread(tables)]
+
+
+def _several(option: str | Sequence[str]) -> Sequence[str]:
+    return [option] if isinstance(option, str) else option
 
 
 def _asked(tables: Sequence[Table], ask: Ask) -> str:
@@ -73,40 +86,64 @@ def _asked(tables: Sequence[Table], ask: Ask) -> str:
     )
 
 
+def _time_column(table: Table, spelling: str) -> str:
+    """The column that ``--time`` names, if any. Raises BadInput unless it has times."""
+    if not spelling:
+        return ""
+    column = find_column([table], spelling, "--time")[1]
+    if column.dtype != "time":
+        times = [name for name, each in table.columns.items() if each.dtype == "time"]
+        raise BadInput(
+            f"{column.name} cannot be the time of a row, because its type is {column.dtype}",
+            f"Write --time {' or '.join(times)}." if times else "Leave out --time.",
+        )
+    return column.name
+
+
 def question(outcome: Outcome) -> str:
     """What the model answers, in a few words."""
     happened = "true" if outcome.happened is None else outcome.happened
     return f"{_ANSWERS[outcome.answer].format(outcome.column.name, happened)}."
 
 
-def _copy(path: Path, folder: Path, name: str) -> None:
-    if path.is_dir():
-        shutil.copytree(path, folder / name)
-    else:
-        shutil.copyfile(path, folder / f"{name}{''.join(path.suffixes)}")
-
-
 def _decided(choices: Choices) -> Iterator[str]:
     main, outcome = choices.main, choices.outcome
     yield f"{word(outcome.column.name)}: {question(outcome)} Learned from {main.name}."
     if choices.time:
-        yield f"A row of {main.name} happens at {choices.time}; the newest rows test the model."
+        split = "" if choices.by else "; the newest rows test the model"
+        yield f"A row of {main.name} happens at {choices.time}{split}."
+    yield from calendar_notes(main, choices.time)
     if choices.inputs:
         yield f"Requests supply {', '.join(choices.inputs)}."
     for history in choices.histories:
-        keys = " and ".join(history.keys)
+        keys = " and ".join(history.columns)
         yield f"The platform knows what {history.table.name} had for the same {keys}."
     for facts in choices.facts:
-        yield f"The platform knows {', '.join(facts.features)} of each {facts.column}."
+        known = ", ".join(facts.features) or "whether there is a row"
+        when = f", as of {facts.time}" if facts.time else ""
+        keys = " and ".join(facts.columns)
+        yield f"The platform knows {known} of each {keys} from {facts.table.name}{when}."
+    for name, changes in choices.prepared.items():
+        yield (
+            f"Prepared: data/{name}.parquet {', and '.join(changes)}. Data that you load later "
+            "needs the same columns."
+        )
     for name, why in choices.left_out.items():
         yield f"Left out: {name}, because {why}."
+    for name, why in choices.unused.items():
+        yield f"Not used: {name}, because {why}."
+    yield from choices.notes
 
 
-def _unread(tables: Sequence[Table], used: set[str]) -> Iterator[str]:
+def _unread(tables: Sequence[Table]) -> Iterator[str]:
     for table in tables:
-        if table.name not in used:
-            yield f"Not used: {table.name}, because no column connects it with the others."
+        if not table.is_complete:
+            yield (
+                f"Only the first {table.rows:,} rows of {table.name} were examined. Check that "
+                "the keys, and any dates in model.py, also fit the others."
+            )
         if table.zone:
             yield f"Times of {table.name} are read as {table.zone}: see times= in definitions.py."
+        yield from table.notes
         for name, why in table.left_out.items():
             yield f"Not read: {name} of {table.name}: {why}"

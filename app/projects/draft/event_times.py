@@ -1,0 +1,109 @@
+"""Finds out what the times of a table mean: when a row happened, or in which period it held."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tondo.app.projects.draft.measures import correlation, group_agreement, key_codes, numbers
+from tondo.app.projects.draft.tables import Column, Table
+from tondo.features.durations import DAY
+
+_NEAR = 60 * DAY
+"""Times of one event are this close; others, such as a signup date, describe the entity."""
+_NEARLY_ALL = 0.98
+_BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
+_UPDATE = re.compile(r"update|modif|export|extract|(^|_)(loaded|synced|etl)(_|$)")
+_END = re.compile(
+    r"(^|_)(to|until|thru|through|end|ended|last|due)(_|$)|^valid(to|until)$|^enddate$"
+    r"|expir|close|resol|finish|complet|cancel|churn|discharg|deliver|return|refund"
+)
+_VALIDITY = re.compile(r"valid|effective")
+
+
+def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
+    """The column that says when a row happened; "" if there is none.
+
+    It is the first of the times that are close to the last, and is filled in for the share
+    ``known`` of the rows. Times that are named like an end or an update come last.
+    """
+    times = [
+        column
+        for name, column in table.columns.items()
+        if column.dtype == "time" and column.known >= known * table.rows > 0
+        if not _BIRTH.search(name) and column.distinct > 1
+    ]
+    times = [column for column in times if not is_update_time(column.name)] or times
+    times = [column for column in times if not _END.search(column.name)] or times
+    times = [column for column in times if column.known >= _NEARLY_ALL * table.rows] or times
+    middle = {column.name: float(np.median(column.times)) for column in times}
+    recent = [name for name in middle if max(middle.values()) - middle[name] < _NEAR]
+    return min(recent, key=lambda name: middle[name], default="")
+
+
+def is_update_time(name: str) -> bool:
+    """Whether a name says when a row was last written, and not when something happened."""
+    return bool(_UPDATE.search(name))
+
+
+def later_share(column: Column, time: Column, *, or_equal: bool = False) -> float:
+    """The share of the rows with both times in which ``column`` is after ``time``."""
+    delay = numbers(column) - numbers(time)
+    delay = delay[~np.isnan(delay)]
+    return float((delay >= 0 if or_equal else delay > 0).mean()) if len(delay) else 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Validity:
+    """The columns that say from when and until when a row held.
+
+    ``revealing`` are the columns that tell when or whether the period ended, including ``end``.
+    """
+
+    start: str
+    end: str
+    revealing: Sequence[str]
+    has_gaps: bool
+
+
+def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
+    """The validity period of a table whose rows are successive versions for each key."""
+    times = [column for column in table.columns.values() if column.dtype == "time"]
+    codes = key_codes(table, keys)
+    for start, end in itertools.permutations(times, 2):
+        if start.known < _NEARLY_ALL * table.rows or not end.known:
+            continue
+        starts, ends = numbers(start), numbers(end)
+        if (ends < starts).mean() > 1 - _NEARLY_ALL or not (ends > starts).any():
+            continue
+        order = np.lexsort((starts, codes))
+        gaps = (starts[order][1:] - ends[order][:-1])[np.diff(codes[order]) == 0]
+        is_chain = len(gaps) > 0 and (np.abs(gaps) <= DAY).mean() > 0.8 and (gaps >= 0).mean() > 0.9
+        is_lasting = np.nanmedian(ends - starts) > 2 * DAY  # else they are busy sessions
+        is_named = _VALIDITY.search(start.name) and _END.search(end.name)
+        if is_named or (is_chain and is_lasting):
+            revealing = [end.name, *_revealing(table, start, end)]
+            return Validity(start.name, end.name, revealing, bool((gaps > DAY).any()))
+    return None
+
+
+def _revealing(table: Table, start: Column, end: Column) -> list[str]:
+    """Columns such as ``is_current``, ``end_reason`` and ``days_valid``."""
+    ends = numbers(end)
+    is_open = np.isnan(ends) | (ends > start.times.max() + 20 * 365 * DAY)
+    lengths = np.where(is_open, np.nan, ends - numbers(start))
+    names = []
+    for name, column in table.columns.items():
+        if name in (start.name, end.name):
+            continue
+        values = numbers(column)
+        codes = np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
+        is_flag = codes.max() < 10 and group_agreement(codes, is_open.astype(float)) > 0.95
+        follows_end = abs(correlation(np.isnan(values).astype(float), is_open.astype(float))) > 0.95
+        if is_flag or follows_end or correlation(values, lengths) > 0.99:
+            names.append(name)
+    return names

@@ -1,0 +1,113 @@
+"""What the user has said about the structure of the tables, and how to ask for more."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from tondo.app.errors import BadInput
+from tondo.app.projects.draft.column_names import find_column
+from tondo.app.projects.draft.ids import has_whole_numbers
+from tondo.app.projects.draft.tables import Column, Table
+
+Ask = Callable[[str, Sequence[str]], str]
+"""Asks the user to choose one of the answers; returns "" if there is no terminal."""
+ColumnName = tuple[str, str]
+"""The names of a table and of one of its columns."""
+
+
+def no_answer(question: str, answers: Sequence[str]) -> str:
+    """The ``Ask`` for when there is nobody to ask."""
+    return ""
+
+
+@dataclass(frozen=True, slots=True)
+class Guidance:
+    """The options ``--key``, ``--link`` and ``--keep``, with the names that definitions use.
+
+    ``key`` has columns of the table to learn from. ``unlinked`` columns must not be linked. In
+    ``keep``, an empty column name stands for the rows of a table.
+    """
+
+    key: tuple[str, ...] = ()
+    links: tuple[tuple[ColumnName, ColumnName], ...] = ()
+    unlinked: frozenset[ColumnName] = frozenset()
+    keep: frozenset[ColumnName] = frozenset()
+    ask: Ask = no_answer
+
+    def confirms(self, question: str) -> bool:
+        """Whether the user answers yes; false without a terminal."""
+        return self.ask(question, ("yes", "no")).casefold() in ("yes", "y")
+
+
+def read_guidance(
+    tables: Sequence[Table],
+    predicted: ColumnName,
+    *,
+    key: Sequence[str],
+    link: Sequence[str],
+    keep: Sequence[str],
+    ask: Ask,
+) -> Guidance:
+    """Resolves the options as they were typed. Raises BadInput for those that cannot work."""
+    main = next(table for table in tables if table.name == predicted[0])
+
+    def find(spelling: str, option: str, among: Sequence[Table]) -> ColumnName:
+        table, column = _find_column(among, main, spelling, option)
+        if (table.name, column.name) == predicted:
+            raise BadInput(
+                f"{option} names {column.name}, which is the column to predict",
+                f"Name another column with {option}.",
+            )
+        if option != "--keep" and not (column.is_key or has_whole_numbers(column)):
+            raise BadInput(
+                f"{table.name}.{column.name} cannot be a key, because its type is {column.dtype}",
+                f"Name a column of integers or text with {option}.",
+            )
+        return table.name, column.name
+
+    links, unlinked = [], set()
+    for text in link:
+        left, equals, right = (part.strip() for part in text.partition("="))
+        if not (left and equals and right):
+            raise BadInput(
+                f"--link {text} does not name two columns",
+                "Write --link TABLE.COLUMN=TABLE.COLUMN, or TABLE.COLUMN=none for no link.",
+            )
+        start = find(left, "--link", tables)
+        if right.casefold() == "none":
+            unlinked.add(start)
+            continue
+        others = [table for table in tables if table.name != start[0]]
+        if not others or right.casefold().startswith(f"{start[0]}."):
+            raise BadInput(
+                f"--link {text} does not connect two different tables",
+                "Add the other table with --data, and write --link TABLE.COLUMN=TABLE.COLUMN.",
+            )
+        links.append((start, find(right, "--link", others)))
+    whole = {table.name for table in tables if table is not main} - set(main.columns)
+    return Guidance(
+        key=tuple(dict.fromkeys(find(name, "--key", [main])[1] for name in _listed(key))),
+        links=tuple(links),
+        unlinked=frozenset(unlinked),
+        keep=frozenset(
+            (name, "") if name in whole else find(name, "--keep", tables) for name in _listed(keep)
+        ),
+        ask=ask,
+    )
+
+
+def _listed(options: Sequence[str]) -> list[str]:
+    return [name.strip() for text in options for name in text.split(",") if name.strip()]
+
+
+def _find_column(
+    tables: Sequence[Table], main: Table, spelling: str, option: str
+) -> tuple[Table, Column]:
+    """A name that several tables have means the column of the table to learn from."""
+    if any(table is main for table in tables):
+        try:
+            return find_column([main], spelling, option)
+        except BadInput:
+            pass
+    return find_column(tables, spelling, option)

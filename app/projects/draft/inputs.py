@@ -1,0 +1,118 @@
+"""Decides which columns of the table to learn from would be known when a prediction is made."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from tondo.app.projects.draft.event_times import later_share
+from tondo.app.projects.draft.ids import is_row_id
+from tondo.app.projects.draft.leaks import GroupOutcomes, comes_with
+from tondo.app.projects.draft.measures import is_unique, take
+from tondo.app.projects.draft.related import Related
+from tondo.app.projects.draft.screening import Screening
+from tondo.app.projects.draft.tables import Column, Table
+from tondo.app.projects.draft.views import Facts
+
+_MOST_GROUPINGS = 5
+_OFTEN = 0.05
+"""A time that is after the row's own in more of the rows than this was written afterwards."""
+
+
+def usable_columns(
+    table: Table,
+    names: Sequence[str],
+    time: str,
+    ids: Collection[str],
+    screening: Screening,
+    *,
+    has_same_row: bool,
+) -> list[str]:
+    """Those of the columns that say something, and that do not give the outcome away alone.
+
+    ``has_same_row`` says that the model reads values of the row that it predicts.
+    """
+    outcome = screening.evidence.outcome
+    repeated = [name for name in names if name in ids and not is_unique(table, [name])]
+    groups = {
+        name: GroupOutcomes(outcome, [table.columns[name]])
+        for name in (repeated[:_MOST_GROUPINGS] if has_same_row else ())
+    }
+    usable = []
+    for name in names:
+        column = table.columns[name]
+        if not screening.keeps(table.name, name):
+            why = _leak(column, name in ids, groups, screening) if has_same_row else ""
+            if why and screening.suspect(table.name, name, why):
+                continue
+            if not why and (why := _useless(table, column, time)):
+                screening.leave_out(table.name, name, why)
+                continue
+            if has_same_row and name not in ids and not why:
+                screening.note(screening.evidence.warning(take(column, screening.evidence.rows)))
+        usable.append(name)
+    return usable
+
+
+def _leak(
+    column: Column,
+    is_id: bool,
+    groups: dict[str, GroupOutcomes],
+    screening: Screening,
+) -> str:
+    evidence = screening.evidence
+    if why := evidence.leak(take(column, evidence.rows), is_id=is_row_id(column)):
+        return why
+    if comes_with(column, evidence.outcome.column):
+        return f"it is only filled in when {evidence.outcome.column.name} is"
+    keys = (key for key, outcomes in groups.items() if not is_id and outcomes.include(column))
+    return next((screening.computed_from_outcome([key]) for key in keys), "")
+
+
+def _useless(table: Table, column: Column, time: str) -> str:
+    if time and column.dtype == "time":
+        if later_share(column, table.columns[time], or_equal=True) > 0.5:
+            return f"it is later than {time}"
+        if later_share(column, table.columns[time]) > _OFTEN:
+            return f"it is often later than {time}"
+    if column.distinct < 2:
+        return "it has the same value in all rows"
+    if is_row_id(column) or (column.dtype == "str" and column.distinct > column.known // 2):
+        return "it is unique in nearly every row"
+    return ""
+
+
+def drop_determining(
+    table: Table, names: Sequence[str], ids: Collection[str], related: Related, screening: Screening
+) -> tuple[list[str], list[Facts]]:
+    """The columns and the facts without those from which the outcome can be computed together."""
+    evidence = screening.evidence
+    places = {name: (-1, name) for name in names if name not in ids}
+    columns = {name: take(table.columns[name], evidence.rows) for name in places}
+    owners = dict.fromkeys(places, table.name)
+    trusted = set()
+    for (index, name), column in related.looked_up.items():
+        facts = related.facts[index]
+        label = f"{index}:{name}"
+        places[label], columns[label], owners[label] = (index, name), column, facts.table.name
+        if not is_unique(table, facts.columns):  # such as a list price, which many rows share
+            trusted.add(label)
+    dropped = set()
+    while members := evidence.determining(columns):
+        shown = [screening.label(owners[each], places[each][1]) for each in members]
+        together = " and ".join(dict.fromkeys(shown))
+        verb = "together determine" if len(set(shown)) > 1 else "determines"
+        why = f"{together} {verb} {evidence.outcome.column.name}"
+        doubtful = {m: columns[m] for m in members if not screening.keeps(owners[m], places[m][1])}
+        suspects = evidence.implicated(doubtful, trusted) if doubtful else []
+        leaks = [m for m in suspects if screening.suspect(owners[m], places[m][1], why)]
+        if not leaks:
+            screening.note(f"Check: {why}, so the score will be close to perfect.")
+        dropped |= {places[each] for each in leaks}
+        for each in leaks or members:
+            del columns[each]
+    facts_left = [
+        replace(facts, features=[name for name in facts.features if (index, name) not in dropped])
+        for index, facts in enumerate(related.facts)
+    ]
+    return [name for name in names if (-1, name) not in dropped], facts_left

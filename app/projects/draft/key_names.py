@@ -1,0 +1,107 @@
+"""What the names of columns and tables say about keys."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+_IDS = ("uuid", "guid", "id", "key", "sku", "fk", "pk")
+_NUMBERS = ("number", "code", "num", "no", "nr", "nbr", "ref")
+"""Endings of keys that quantities have, too, as in ``floor_number``."""
+_NOT_AN_ID = re.compile(
+    r"(paid|valid|humid|liquid|fluid|solid|covid|acid|hybrid|lipid|rapid|oid|turbid|pyramid|squid"
+    r"|morbid|[dtmn][ou][nrc]key|whiskey|^(grid|bid|mid|kid|aid|raid|lid|said|laid))$"
+)
+_CODES = frozenset({"zip", "zipcode", "postcode", "ean", "isbn", "upc", "mrn", "ssn", "phone"})
+_PEOPLE = frozenset(
+    {
+        "account", "applicant", "athlete", "author", "borrower", "buyer", "client", "customer",
+        "driver", "employee", "guest", "household", "individual", "member", "participant",
+        "patient", "person", "player", "respondent", "speaker", "student", "subject", "user",
+    }
+)  # fmt: skip
+_THINGS = frozenset(
+    {
+        "article", "branch", "company", "device", "item", "machine", "merchant", "product",
+        "school", "seller", "sensor", "shop", "site", "station", "store", "supplier", "team",
+        "vehicle", "vendor", "warehouse",
+    }
+)  # fmt: skip
+_TABLE_AFFIXES = frozenset(
+    {"data", "dataset", "dim", "export", "fact", "fct", "raw", "stg", "table", "tb", "tbl"}
+)
+_IRREGULAR = {"people": "person", "children": "child", "men": "man", "women": "woman"}
+
+
+def singular(word: str) -> str:
+    """A form that the singular and the plural of an English noun share; not always a word."""
+    word = _IRREGULAR.get(word, word)
+    word = re.sub(r"(?<=.)(ies|ie)$", "y", word)
+    return re.sub(r"(?<=..)(s|x|ch|sh)es?$|(?<=..[^su])s$", r"\1", word)
+
+
+@lru_cache(maxsize=4096)
+def _split(name: str) -> tuple[tuple[str, ...], str]:
+    """The words of a name without the part that marks a key, and that part."""
+    words = name.split("_")
+    if len(words) > 1 and words[-1].isdecimal():  # player_id_2
+        rest, mark = _split("_".join(words[:-1]))
+        return (*rest, words[-1]), mark
+    if words[-1] in (*_IDS, *_NUMBERS):
+        return tuple(words[:-1]), words[-1]
+    if words[0] in ("id", "fk", "pk"):
+        return tuple(words[1:]), words[0]
+    # Column names are lower case, so CustomerID arrives as customerid.
+    joined = re.fullmatch(r"(.+?)(uuid|guid|id|key|code|number|num)", words[-1])
+    if joined and not _NOT_AN_ID.search(words[-1]):
+        return (*words[:-1], joined[1]), joined[2]
+    return tuple(words), ""
+
+
+def subject(name: str) -> str:
+    """A column's name without its key suffix: ``customer`` for ``customer_id``, "" for ``id``."""
+    return "_".join(_split(name)[0])
+
+
+def stem(name: str) -> str:
+    """A form that is equal for ``customer``, ``customer_id``, ``customerid`` and ``customers``."""
+    return singular("".join(_split(name)[0]))
+
+
+def table_stems(name: str) -> frozenset[str]:
+    """The stems of what a table may be about: ``shop_customers`` is also about customers."""
+    words = [w for w in name.split("_") if w not in _TABLE_AFFIXES and not w.isdecimal()]
+    stems = {singular("".join(words[start:])) for start in range(len(words))}
+    return frozenset(stems | {re.sub(r"^(dim|fact|tbl)(?=....)", "", each) for each in stems})
+
+
+def has_role(name: str, target: str) -> bool:
+    """Whether a name is a stem with a role, as ``home_team_id`` and ``team_2`` are for ``team``."""
+    words = [singular(word.rstrip("0123456789")) for word in _split(name)[0]]
+    is_joined = bool(_split(name)[1]) and len(target) > 3 and stem(name).endswith(target)
+    return target in words or is_joined
+
+
+def says_id(name: str) -> bool:
+    """Whether a name clearly is that of an identifier or a code."""
+    return _split(name)[1] in (*_IDS, "code") or name.split("_")[-1] in _CODES
+
+
+def may_say_id(name: str) -> bool:
+    """Whether a name may be that of an identifier, such as ``order_no`` or ``patient``."""
+    return says_id(name) or bool(_split(name)[1]) or names_an_entity(name)
+
+
+def may_be_a_count(name: str) -> bool:
+    """Whether a name that may be that of an id is also usual for quantities: ``floor_number``."""
+    return _split(name)[1] in ("num", "number") and not names_an_entity(name)
+
+
+def names_an_entity(name: str) -> bool:
+    """Whether a name is that of a person or thing that is usually numbered, such as ``store``."""
+    return subject(name) in _PEOPLE | _THINGS
+
+
+def names_a_person(name: str) -> bool:
+    """Whether a name is that of a person, such as ``patient`` or ``user_id``."""
+    return subject(name) in _PEOPLE

@@ -1,0 +1,331 @@
+"""Finds the columns that connect tables, from their names and their values."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.projects.draft.guidance import ColumnName, Guidance
+from tondo.app.projects.draft.ids import as_key, is_named_id, is_row_id
+from tondo.app.projects.draft.key_names import (
+    has_role,
+    may_be_a_count,
+    may_say_id,
+    stem,
+    table_stems,
+)
+from tondo.app.projects.draft.tables import Column, Table
+
+_SOME, _MOST, _NEARLY_ALL = 0.05, 0.5, 0.9
+"""Shares of one column's values that another column has."""
+_ENOUGH_VALUES = 10
+"""Fewer equal values than this may be a coincidence."""
+_MANY_VALUES = 20
+_SPARSE = 0.2
+"""Integers that fill less of their range than this are not matched by chance."""
+_VALUES_TRIED = 200
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """Two columns of different tables that have the same keys; ``source`` refers to ``target``.
+
+    A possible link ``is_likely`` if it deserves a mention even when both tables are used anyway.
+    """
+
+    source: ColumnName
+    target: ColumnName
+    is_likely: bool = field(default=False, compare=False)
+
+    def __str__(self) -> str:
+        return f"{'.'.join(self.source)}={'.'.join(self.target)}"
+
+    @property
+    def tables(self) -> frozenset[str]:
+        """The names of both tables."""
+        return frozenset((self.source[0], self.target[0]))
+
+
+@dataclass(slots=True)
+class Links:
+    """How tables are connected.
+
+    ``possible`` links have too little evidence. ``mismatched`` has links whose names fit but whose
+    values do not, with the reasons.
+    """
+
+    certain: list[Link] = field(default_factory=list)
+    possible: list[Link] = field(default_factory=list)
+    mismatched: dict[Link, str] = field(default_factory=dict)
+
+    def columns(self) -> set[ColumnName]:
+        """All columns that are linked."""
+        return {end for link in self.certain for end in (link.source, link.target)}
+
+    def between(self, table: str, other: str) -> list[tuple[str, str]]:
+        """The pairs of a column of ``table`` and a column of ``other`` that are linked."""
+        ends = [pair for link in self.certain for pair in _both_ways(link)]
+        return list(dict.fromkeys((a[1], b[1]) for a, b in ends if (a[0], b[0]) == (table, other)))
+
+    def reachable(self, table: str) -> set[str]:
+        """The tables that a chain of links connects with this one, and the table itself."""
+        reached = {table}
+        while more := {n for k in self.certain if k.tables & reached for n in k.tables} - reached:
+            reached |= more
+        return reached
+
+
+def _both_ways(link: Link) -> list[tuple[ColumnName, ColumnName]]:
+    return [(link.source, link.target), (link.target, link.source)]
+
+
+@dataclass(frozen=True, eq=False)
+class _Key:
+    """A column that may be a key."""
+
+    table: Table
+    column: Column
+
+    @property
+    def name(self) -> ColumnName:
+        return self.table.name, self.column.name
+
+    @cached_property
+    def stems(self) -> frozenset[str]:
+        """What it identifies; a bare ``id`` identifies what its table is about."""
+        own = stem(self.column.name)
+        return frozenset({own}) if own else table_stems(self.table.name)
+
+    @cached_property
+    def is_unique(self) -> bool:
+        return self.column.distinct == self.column.known
+
+    @cached_property
+    def is_primary(self) -> bool:
+        """Whether it names what its table is about; versions of a row may repeat it."""
+        if self.stems & table_stems(self.table.name):
+            return True
+        return is_row_id(self.column) and (
+            self.column.dtype == "str" or self.is_named or self.leads
+        )
+
+    @property
+    def leads(self) -> bool:
+        return self.column.name == next(iter(self.table.columns))
+
+    @cached_property
+    def is_named(self) -> bool:
+        return is_named_id(self.column)
+
+    @cached_property
+    def values(self) -> pa.Array:
+        return self.column.values.unique().drop_null()
+
+    @cached_property
+    def texts(self) -> frozenset[str]:
+        return frozenset(self.values.cast(pa.string()).to_pylist())
+
+    @cached_property
+    def some_texts(self) -> list[str]:
+        step = max(1, len(self.values) // _VALUES_TRIED)
+        return list(self.values[::step].cast(pa.string()).to_pylist())
+
+    @cached_property
+    def is_distinctive(self) -> bool:
+        """Whether another column would not have these values by chance."""
+        if len(self.values) < _ENOUGH_VALUES:
+            return False
+        if self.column.dtype == "str":
+            return not all(text.isdecimal() and len(text) < 5 for text in self.some_texts)
+        ends = pc.min_max(self.values).as_py()
+        return bool(len(self.values) < _SPARSE * (ends["max"] - ends["min"]))
+
+    def share_in(self, other: _Key) -> float:
+        """About which share of its distinct values the other column has."""
+        return sum(text in other.texts for text in self.some_texts) / len(self.some_texts)
+
+    def overlap(self, other: _Key) -> float:
+        """The share of the values of the column with fewer of them that both have."""
+        few, many = sorted((self, other), key=lambda key: len(key.values))
+        return few.share_in(many)
+
+
+def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidance) -> Links:
+    """The links that the user named, and those that the data proves or suggests.
+
+    Asks about a possible link if it would connect a table that is otherwise unused. Raises
+    BadInput if the columns of a named link have no values in common.
+    """
+    links = Links()
+    if len(tables) < 2:
+        return links
+    columns = [_Key(table, as_key(column)) for table in tables for column in table.columns.values()]
+    keys = {key.name: key for key in columns if key.column.is_key}
+    for source, target in guidance.links:
+        if not keys[source].texts & keys[target].texts:
+            raise BadInput(
+                _mismatch(keys[source], keys[target]),
+                "Name columns that have the same keys with --link, or correct the files.",
+            )
+        links.certain.append(Link(source, target))
+    decided = {predicted, *guidance.unlinked}
+    candidates = [k for k in keys.values() if k.name not in decided and k.column.distinct > 1]
+    named = {source for source, _ in guidance.links}
+    _link_by_names([key for key in candidates if key.name not in named], links)
+    _link_by_values(candidates, links)
+    for link in links.possible:
+        reached = links.reachable(predicted[0])
+        question = f"Does {'.'.join(link.source)} refer to {'.'.join(link.target)}?"
+        is_open = link.is_likely and link.source not in links.columns()
+        if (len(link.tables & reached) == 1 or is_open) and guidance.confirms(question):
+            links.certain.append(link)
+    links.possible = [link for link in links.possible if link not in links.certain]
+    links.certain += _siblings(links.certain, keys)
+    return links
+
+
+def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
+    by_stem: dict[str, list[_Key]] = {}
+    for key in keys:
+        for each in sorted(key.stems):
+            by_stem.setdefault(each, []).append(key)
+    pairs = [pair for alike in by_stem.values() for pair in itertools.combinations(alike, 2)]
+    namesakes = []
+    for a, b in dict.fromkeys(pairs):
+        source, target = sorted((a, b), key=lambda key: (key.is_primary, key.is_unique))
+        if a.table is b.table:
+            continue
+        is_named = a.is_named or b.is_named or may_be_a_count(a.column.name)
+        if is_named or target.stems & table_stems(target.table.name):
+            _add_if_matching(source, target, links)
+        else:
+            namesakes.append((source, target))
+    referring = {link.source for link in links.certain}
+    for target in (key for key in keys if key.is_primary):
+        stems = table_stems(target.table.name)
+        if not (target.stems & stems or target.is_unique):
+            continue
+        for source in keys:
+            if source.table is not target.table and source.name not in referring:
+                _link_by_table_name(source, target, stems, links)
+    connected = {link.tables for link in links.certain}
+    for source, target in namesakes:  # such as country, or size in two unrelated meanings
+        link = Link(source.name, target.name)
+        is_many = target.column.dtype == "str" and target.column.distinct >= _MANY_VALUES
+        is_key = target.is_unique and (target.is_primary or target.leads or is_many)
+        is_first = link.tables not in connected or target.column.dtype == "str"
+        if (is_key or is_many) and is_first and source.overlap(target) >= _MOST:
+            links.certain.append(link)
+        elif target.is_unique and source.overlap(target) >= _MOST:
+            links.possible.append(link)
+
+
+def _link_by_table_name(source: _Key, target: _Key, stems: frozenset[str], links: Links) -> None:
+    """Links ``country`` with ``countries.name``, and ``home_team_id`` with ``teams.id``."""
+    name = source.column.name
+    if source.stems & target.stems or source.stems & table_stems(source.table.name):
+        return
+    is_exact = bool(source.stems & stems)
+    if not (is_exact or any(has_role(name, each) for each in stems | target.stems)):
+        return
+    if source.overlap(target) < _MOST:
+        return
+    link = Link(source.name, target.name)
+    is_last_word = any(stem(name).rstrip("0123456789").endswith(s) for s in stems | target.stems)
+    if is_exact or may_say_id(name) or source.column.dtype == "str":
+        links.certain.append(link)
+    elif is_last_word and source.share_in(target) >= _NEARLY_ALL:  # home_team, not team_size
+        is_covered = target.share_in(source) >= _NEARLY_ALL
+        (links.certain if is_covered else links.possible).append(link)
+
+
+def _add_if_matching(source: _Key, target: _Key, links: Links) -> None:
+    link = Link(source.name, target.name)
+    if source.overlap(target) >= _SOME:
+        links.certain.append(link)
+    else:
+        links.mismatched[link] = _mismatch(source, target)
+
+
+def _mismatch(source: _Key, target: _Key) -> str:
+    amount = "almost no" if source.texts & target.texts else "no"
+    return (
+        f"{'.'.join(source.name)} and {'.'.join(target.name)} have {amount} values in common "
+        f"(for example {source.values[0].as_py()!r} and {target.values[0].as_py()!r})"
+    )
+
+
+def _link_by_values(keys: Sequence[_Key], links: Links) -> None:
+    """Links columns whose names say nothing, such as ``buyer`` and ``people.id``."""
+    referring = {link.source for link in links.certain}
+    targets = [key for key in keys if key.is_primary and key.name not in referring]
+    taken = links.columns()
+    possible: list[tuple[float, Link]] = []
+    for source, target in itertools.product(keys, targets):
+        if source.table is target.table or source.name in referring:
+            continue
+        link, is_text = Link(source.name, target.name), source.column.dtype == "str"
+        if source.name in taken and not source.is_unique:
+            continue
+        if Link(target.name, source.name) in links.certain:
+            continue
+        share = source.share_in(target)
+        if share < (_MOST if is_text else _NEARLY_ALL):
+            continue
+        if target.is_distinctive and len(source.values) >= _ENOUGH_VALUES:
+            links.certain.append(link)
+        elif source.is_primary and source.is_unique:
+            # Row numbers of any two tables overlap, so only those of the same name may be meant.
+            if source.column.name == target.column.name and source.name not in taken:
+                possible.append((share - 1, link))
+        elif is_text or source.is_named or target.share_in(source) >= _MOST:
+            covered = target.share_in(source)
+            is_likely = covered >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
+            possible.append((source.is_named + covered, replace(link, is_likely=is_likely)))
+    links.possible += [link for _, link in sorted(possible, key=lambda pair: -pair[0])]
+
+
+def _siblings(links: Sequence[Link], keys: dict[ColumnName, _Key]) -> Iterator[Link]:
+    """Links between columns that refer to the same key, whatever they are called."""
+    known = {pair for link in links for pair in _both_ways(link)}
+    for a, b in itertools.combinations(list(links), 2):
+        is_new = a.source[0] != b.source[0] and (a.source, b.source) not in known
+        if a.target == b.target and is_new and keys[a.source].overlap(keys[b.source]):
+            known |= {(a.source, b.source), (b.source, a.source)}
+            yield Link(a.source, b.source)
+
+
+def with_key_types(
+    tables: Sequence[Table], links: Links, key: Sequence[ColumnName], predicted: ColumnName
+) -> tuple[list[Table], dict[str, str]]:
+    """The tables with keys written as 3.0 as integers, and with one type at both ends of a link.
+
+    Also returns what was changed in those tables whose files would not load as they are.
+    """
+    keys = {*links.columns(), *key}
+    columns = {
+        (table.name, name): as_key(column)
+        for table in tables
+        for name, column in table.columns.items()
+        if (table.name, name) in keys or (may_say_id(name) and (table.name, name) != predicted)
+    }
+    changes: dict[str, str] = {}
+    ends = [pair for link in links.certain for pair in _both_ways(link)]
+    while mixed := [a for a, b in ends if (columns[a].dtype, columns[b].dtype) == ("int", "str")]:
+        name = mixed[0]
+        text = columns[name].values.cast(pa.string())
+        columns[name] = replace(columns[name], dtype="str", values=text)
+        changes[name[0]] = f"has {name[1]} as text, like the column that it is linked with"
+    typed = [
+        replace(
+            table, columns={n: columns.get((table.name, n), c) for n, c in table.columns.items()}
+        )
+        for table in tables
+    ]
+    return typed, changes

@@ -1,0 +1,372 @@
+"""Decides what a model may read from each linked table, without seeing the future."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.projects.draft.event_times import (
+    Validity,
+    find_validity,
+    is_update_time,
+    later_share,
+)
+from tondo.app.projects.draft.ids import is_category
+from tondo.app.projects.draft.leaks import GroupOutcomes
+from tondo.app.projects.draft.measures import (
+    Ints,
+    Mask,
+    count_groups,
+    is_unique,
+    key_codes,
+    matching_rows,
+    numbers,
+    take,
+)
+from tondo.app.projects.draft.past import Past
+from tondo.app.projects.draft.preparing import (
+    Join,
+    columns_of,
+    counted_values,
+    summary,
+    unused_name,
+)
+from tondo.app.projects.draft.routes import TOO_LARGE, Routes, time_of_events
+from tondo.app.projects.draft.screening import Screening
+from tondo.app.projects.draft.tables import Column, Table
+from tondo.app.projects.draft.views import Facts, History, fitting_windows, usual_window
+from tondo.features.durations import DAY
+from tondo.training.leaks import TOO_GOOD
+
+_FEW, _NEARLY_ALL = 0.02, 0.98
+_MOST_AGGREGATED = 12
+_AS_GOOD_AS_THE_OUTCOME = 0.999
+
+
+class _Unusable(Exception):
+    """A table cannot be used by way of a join; the message says why."""
+
+
+class Related:
+    """The views of the linked tables, and the reasons why the others have none.
+
+    ``time`` is the event time of ``main``, if it has one. ``looked_up`` has the value of each fact
+    for the rows of the evidence.
+    """
+
+    def __init__(self, main: Table, time: str, routes: Routes, screening: Screening) -> None:
+        self.histories: list[History] = []
+        self.facts: list[Facts] = []
+        self.looked_up: dict[tuple[int, str], Column] = {}
+        self._main, self._time, self._routes, self._screening = main, time, routes, screening
+        self._evidence = screening.evidence
+        self._summaries: dict[tuple[str, tuple[str, ...]], Table] = {}
+        rows = self._evidence.rows
+        self._moments = (
+            numbers(take(main.columns[time], rows)) if time else np.full(len(rows), np.inf)
+        )
+        for name, joins in routes.joins.items():
+            reasons = []
+            for join in joins:
+                try:
+                    self._add(routes.tables[name], join)
+                except _Unusable as reason:
+                    reasons.append(str(reason))
+            if len(reasons) == len(joins):
+                routes.unused[name] = reasons[0]
+
+    def _add(self, table: Table, join: Join) -> None:
+        time = time_of_events(table)
+        if is_unique(table, join.other_columns):
+            self._add_row(table, join, time)
+        elif validity := find_validity(table, join.other_columns):
+            self._add_versions(table, join, validity)
+        elif time:
+            self._add_events(table, join, time)
+        else:
+            self._add_summary(table, join)
+            if self._time and not is_unique(self._main, join.columns):
+                self._screening.note(
+                    f"Check: {table.name} has no time, so all its rows count, even if they were "
+                    f"added after {self._time}."
+                )
+
+    def _keys(self, join: Join) -> list[Column]:
+        """The keys of the rows of the evidence."""
+        return [take(each, self._evidence.rows) for each in columns_of(self._main, join.columns)]
+
+    def _past(self, table: Table, join: Join, time: str) -> Past:
+        events = columns_of(table, join.other_columns)
+        return Past(self._keys(join), self._moments, events, table.columns[time])
+
+    def _matches(self, table: Table, join: Join) -> Ints:
+        """For each row of the evidence, its row in the table, or -1."""
+        return matching_rows(self._keys(join), columns_of(table, join.other_columns))
+
+    def _later_share(self, times: Column) -> float:
+        """The share of looked-up times that are after the time of their row."""
+        if not self._time:
+            return 0.0
+        return later_share(times, take(self._main.columns[self._time], self._evidence.rows))
+
+    def _add_row(self, table: Table, join: Join, time: str) -> None:
+        """A table with one row for each key: a description, or an event such as a delivery."""
+        rows = self._matches(table, join)
+        times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
+        late = {c.name: self._later_share(take(c, rows)) for c in times}
+        if not time or late[time] <= _FEW or is_update_time(time):
+            for name in filter(is_update_time, late):
+                if late[name] > _FEW:
+                    self._screening.note(
+                        f"Check: {table.name} has only current values, and its {name} is later "
+                        f"than {self._time} in {late[name]:.0%} of the rows. If values have "
+                        "changed since, the score is too high."
+                    )
+            time = ""
+        else:
+            rows = self._past(table, join, time).latest()
+            self._require_earlier(rows >= 0, table, join, time)
+        reasons = {n: f"it is often later than {self._time}" for n in late if late[n] > _FEW}
+        reasons.pop(time, None)
+        self._add_facts(table, join, time, rows, reasons)
+
+    def _add_versions(self, table: Table, join: Join, validity: Validity) -> None:
+        rows = self._past(table, join, validity.start).latest()
+        self._require_earlier(rows >= 0, table, join, validity.start)
+        reasons = dict.fromkeys(validity.revealing, "it is only known when the period has ended")
+        for name, column in table.columns.items():
+            if column.dtype == "time" and self._later_share(take(column, rows)) > _FEW:
+                reasons.setdefault(name, f"it is often later than {self._time}")
+        self._add_facts(table, join, validity.start, rows, reasons)
+        if validity.has_gaps:
+            self._screening.note(
+                f"Some periods of {table.name} end before the next begins; their values are used "
+                "until then."
+            )
+        self._note_missing_time(table)
+
+    def _add_summary(self, table: Table, join: Join, is_counted: Mask | None = None) -> None:
+        if not table.is_complete:
+            raise _Unusable(TOO_LARGE)
+        keys = join.other_columns
+        totals = summary(table, keys, self._routes.values(table.name), is_counted)
+        earlier = self._summaries.get((table.name, keys))  # for another link to the same key
+        totals = earlier or replace(totals, name=unused_name(totals.name, self._routes.tables))
+        self._summaries[table.name, keys] = totals
+        self._routes.tables[totals.name] = totals
+        for name in totals.columns:
+            origin = table.name, _summarised(name, table)
+            self._routes.origins[totals.name, name] = self._routes.origins.get(origin, origin)
+        self._add_facts(totals, join, "", self._matches(totals, join), {}, source=table)
+        self._routes.merged[table.name] = totals.name
+        change = f"adds up the rows of {table.name} for each {' and '.join(keys)}"
+        self._routes.changes[totals.name] = [change]
+
+    def _add_facts(
+        self,
+        table: Table,
+        join: Join,
+        time: str,
+        rows: Ints,
+        reasons: Mapping[str, str],
+        source: Table | None = None,
+    ) -> None:
+        """Adds the columns that are safe, as they are in ``rows`` for the rows of the evidence.
+
+        ``reasons`` rule out some columns. ``source`` is the table that ``table`` summarises.
+        """
+        screening, is_listed = self._screening, rows >= 0
+        if not is_listed.any():
+            raise _Unusable(_no_match(join))
+        self._require_harmless(is_listed, source or table)
+        names = [
+            n for n, c in table.columns.items() if c.known and n not in (*join.other_columns, time)
+        ]
+        kept = {name for name in names if screening.keeps(table.name, name)}
+        ids = {n for n in names if not (source or n in kept) and self._routes.is_id(table.name, n)}
+        for name in (name for name in reasons if name not in kept):
+            screening.leave_out(table.name, name, reasons[name])
+        candidates = [
+            name
+            for name in names
+            if name not in kept and name not in reasons
+            if self._describes(table.columns[name], is_id=name in ids)
+        ]
+        safe = kept | set(self._without_leaks(table, join, rows, candidates))
+        values = {name: take(table.columns[name], rows) for name in names if name in safe}
+        if not values and is_listed.mean() > _NEARLY_ALL:
+            raise _Unusable("it has only keys, names, constants and columns that were left out")
+        categories = [name for name in values if name in ids and values[name].dtype == "int"]
+        self.looked_up |= {(len(self.facts), n): c for n, c in values.items() if n not in ids}
+        self.facts.append(
+            Facts(join.other_columns, join.columns, table, time, [*values], categories)
+        )
+        if is_listed.mean() < _NEARLY_ALL and not source and table.is_complete:
+            screening.note(
+                f"{table.name} has a row for {is_listed.mean():.0%} of the rows of "
+                f"{self._main.name}; for the others, its features are empty."
+            )
+
+    def _describes(self, column: Column, *, is_id: bool) -> bool:
+        """Whether a column can say something about an entity other than which one it is."""
+        if column.dtype == "time":  # its age, which needs a time to count from
+            return bool(self._time) and not is_update_time(column.name)
+        if column.dtype == "str" and column.distinct > max(10, column.known // 2):
+            return False
+        is_constant = column.distinct < 2 and not column.values.null_count
+        return not is_constant and (not is_id or is_category(column))
+
+    def _without_leaks(
+        self, table: Table, join: Join, rows: Ints, names: Sequence[str]
+    ) -> Iterator[str]:
+        keys = columns_of(self._main, join.columns)
+        groups = GroupOutcomes(self._evidence.outcome, keys)
+        all_rows = matching_rows(keys, columns_of(table, join.other_columns))
+        limit = self._limit(is_earlier=not is_unique(self._main, join.columns))
+        for column in columns_of(table, names):
+            values = take(column, rows)
+            why = self._evidence.leak(values, limit=limit)
+            if not why and groups.can_tell and groups.include(take(column, all_rows)):
+                why = self._screening.computed_from_outcome(join.columns)
+            if not why:
+                label = self._screening.label(table.name, column.name)
+                self._screening.note(self._evidence.warning(replace(values, name=label)))
+            if not (why and self._screening.suspect(table.name, column.name, why)):
+                yield column.name
+
+    def _limit(self, *, is_earlier: bool) -> float:
+        """A list price or an earlier reading may honestly explain nearly all of a quantity."""
+        is_quantity = self._evidence.outcome.answer == "value"
+        return _AS_GOOD_AS_THE_OUTCOME if is_earlier and is_quantity else TOO_GOOD
+
+    def _add_events(self, table: Table, join: Join, time: str) -> None:
+        past, keys = self._past(table, join, time), join.other_columns
+        is_own = bool(self._time) and is_unique(self._main, join.columns)
+        if is_own and past.count(0, 1).sum() > 0.5 * past.count(end=np.inf).sum():
+            # Rows of the same moment are parts of the row itself, such as the lines of an order.
+            rows = matching_rows(columns_of(table, keys), columns_of(self._main, join.columns))
+            moments = numbers(take(self._main.columns[self._time], rows))
+            self._add_summary(table, join, numbers(table.columns[time]) <= moments)
+            return
+        if self._reveals_same_day(past, table.columns[time]):
+            table, time = self._known_next_day(table, time)
+            past = self._past(table, join, time)
+        self._require_earlier(past.count() > 0, table, join, time)
+        if not self._time:
+            self._require_harmless(past.count() > 0, table)
+        limit = self._limit(is_earlier=bool(self._time))
+        if (share := self._evidence.explained(past.count())) > limit:
+            self._require_kept(table, f"the number of its rows explains {share:.0%} of the outcome")
+        chosen = self._aggregated(table, past, limit)
+        self.histories.append(
+            History(
+                keys,
+                join.columns,
+                table,
+                time,
+                windows=self._windows(table, join, time),
+                numbers=[column.name for column in chosen if column.dtype != "str"],
+                categories={c.name: counted_values(c) for c in chosen if c.dtype == "str"},
+            )
+        )
+        self._note_missing_time(table)
+
+    def _aggregated(self, table: Table, past: Past, limit: float) -> list[Column]:
+        """The columns of events whose past says most about the outcome, without leaks."""
+        shares = {}
+        for column in columns_of(table, self._routes.values(table.name)):
+            parts = [numbers(_equals(column, text)) for text in counted_values(column)]
+            parts += [numbers(column)] if column.dtype != "str" else []
+            if not parts:
+                self._screening.leave_out(
+                    table.name, column.name, "it has too many values to count"
+                )
+                continue
+            features = [*map(past.mean, parts), numbers(take(column, past.latest()))]
+            share = max(map(self._evidence.explained, features))
+            why = f"{column.name} alone explains {share:.0%} of the outcome"
+            if not (share > limit and self._screening.suspect(table.name, column.name, why)):
+                shares[column.name] = share
+        best = sorted(shares, key=lambda name: -shares[name])[:_MOST_AGGREGATED]
+        for name in (name for name in shares if name not in best):
+            why = f"only the {_MOST_AGGREGATED} most informative columns are aggregated"
+            self._screening.leave_out(table.name, name, why)
+        return [table.columns[name] for name in shares if name in best]
+
+    def _windows(self, table: Table, join: Join, time: str) -> list[int]:
+        if not self._time:
+            return []
+        times = table.columns[time]
+        usual = usual_window(times, count_groups(key_codes(table, join.other_columns)))
+        return list(dict.fromkeys([usual, *fitting_windows(times)[:3]]))
+
+    def _reveals_same_day(self, past: Past, times: Column) -> bool:
+        """Whether rows that have only a date follow from the outcome later on that day."""
+        has_only_dates = len(np.unique(times.times % DAY)) <= 2  # two with daylight saving time
+        if not (self._time and has_only_dates):
+            return False
+        today, yesterday = past.count(-DAY + 1), past.count(-2 * DAY + 1, -DAY + 1)
+        chance = 10 / len(today)
+        return self._evidence.explained(today) > 3 * self._evidence.explained(yesterday) + chance
+
+    def _known_next_day(self, table: Table, time: str) -> tuple[Table, str]:
+        if not table.is_complete:
+            raise _Unusable(TOO_LARGE)
+        name, dates = f"{time}_end", table.columns[time]
+        ends = pc.add(dates.values.cast(pa.int64()), DAY).cast(dates.values.type)
+        table = replace(table, columns={**table.columns, name: Column(name, "time", ends)})
+        self._routes.changes.setdefault(table.name, []).append(
+            f"has {name}, the end of the day, because {time} does not say whether a row came "
+            f"before {self._time} on the same day"
+        )
+        return table, name
+
+    def _require_earlier(self, has_past: Mask, table: Table, join: Join, time: str) -> None:
+        if not (self._matches(table, join) >= 0).any():
+            raise _Unusable(_no_match(join))
+        if has_past.sum() <= _FEW * (self._matches(table, join) >= 0).sum():
+            amount = "almost none" if has_past.any() else "none"
+            raise _Unusable(
+                f"{amount} of its rows has a {time} before the {self._time} of the same "
+                f"{' and '.join(join.columns)}, so they are not known when the prediction is made"
+            )
+
+    def _require_harmless(self, is_listed: Mask, table: Table) -> None:
+        """Rejects a table whose rows exist because of the outcome, such as refunds."""
+        share = self._evidence.explained(is_listed.astype(np.float64))
+        if share > TOO_GOOD:
+            self._require_kept(table, f"having a row in it explains {share:.0%} of the outcome")
+        elif self._evidence.implies_outcome(is_listed):
+            name = self._evidence.outcome.column.name
+            self._require_kept(table, f"it only has rows for one value of {name}")
+
+    def _require_kept(self, table: Table, why: str) -> None:
+        if not self._screening.keeps_table(table.name, why):
+            raise _Unusable(f"{why}. If it is known in advance, add --keep {table.name}")
+
+    def _note_missing_time(self, table: Table) -> None:
+        if not self._time:
+            self._screening.note(
+                f"Check: {self._main.name} has no time, so all rows of {table.name} count. If "
+                "some came after the outcome, the score is too high: remove them, or add a column "
+                "that says when each prediction would have been made."
+            )
+
+
+def _no_match(join: Join) -> str:
+    return f"no row with a known outcome has a {' and '.join(join.columns)} that is in it"
+
+
+def _equals(column: Column, text: str) -> Column:
+    return Column(column.name, "bool", pc.equal(column.values, text))
+
+
+def _summarised(name: str, table: Table) -> str:
+    """The column of a table from which a column of its summary is computed."""
+    return max(
+        (each for each in table.columns if name.startswith(f"{each}_")), key=len, default=name
+    )

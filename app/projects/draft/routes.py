@@ -1,0 +1,190 @@
+"""Follows chains of links, and brings distant tables within one link of the main table."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from tondo.app.projects.draft.event_times import event_time, is_update_time
+from tondo.app.projects.draft.guidance import ColumnName
+from tondo.app.projects.draft.ids import is_named_id, is_row_id
+from tondo.app.projects.draft.key_names import subject
+from tondo.app.projects.draft.links import Links
+from tondo.app.projects.draft.measures import count_groups, is_unique, key_codes, matching_rows
+from tondo.app.projects.draft.preparing import Join, columns_of, summary, unused_name, with_lookups
+from tondo.app.projects.draft.tables import Table
+
+_MOSTLY = 0.5
+TOO_LARGE = "it is too large to prepare here: join or add up its rows in your database first"
+
+
+@dataclass(slots=True)
+class Routes:
+    """The tables by name, and how those that are one link away join the table to learn from.
+
+    ``merged`` maps a table to the one that now has its columns, and ``origins`` maps such a column
+    to the original. ``changes`` says what a table has that its files have not. ``unused`` has the
+    reasons why linked tables cannot be used.
+    """
+
+    tables: dict[str, Table]
+    ids: set[ColumnName]
+    joins: dict[str, list[Join]] = field(default_factory=dict)
+    merged: dict[str, str] = field(default_factory=dict)
+    origins: dict[ColumnName, ColumnName] = field(default_factory=dict)
+    changes: dict[str, list[str]] = field(default_factory=dict)
+    unused: dict[str, str] = field(default_factory=dict)
+
+    def is_id(self, table: str, name: str) -> bool:
+        """Whether a column identifies something, so that its size means nothing."""
+        column = self.tables[table].columns[name]
+        # In a table of a few rows, any measurement may be unique and consecutive.
+        is_counter = column.known > 10 and is_row_id(column)
+        return (table, name) in self.ids or is_named_id(column) or is_counter
+
+    def values(self, table: str) -> list[str]:
+        """The columns of a table that are neither identifiers nor times, and that vary."""
+        return [
+            name
+            for name, column in self.tables[table].columns.items()
+            if column.dtype != "time" and "<" not in column.dtype and column.distinct > 1
+            if not self.is_id(table, name)
+        ]
+
+
+def time_of_events(table: Table) -> str:
+    """The time of a linked table's rows. Some may lack it: they must not count as always known."""
+    return event_time(table, known=0.05)
+
+
+def find_routes(
+    tables: Sequence[Table], main: str, links: Links, ids: Collection[ColumnName]
+) -> Routes:
+    """Follows the shortest chain of links from the table ``main`` to each of the others."""
+    routes = Routes({table.name: table for table in tables}, set(ids))
+    previous: dict[str, str] = {}
+    reached = [main]
+    for name in reached:
+        for other in routes.tables:
+            if other not in reached and links.between(name, other):
+                previous[other] = name
+                reached.append(other)
+    joins = {
+        name: _joins(routes.tables[before], routes.tables[name], links.between(before, name))
+        for name, before in previous.items()
+    }
+    routes.joins = {name: joins[name] for name, before in previous.items() if before == main}
+    distant = [name for name, before in previous.items() if before != main]
+    lookups = {n for n in distant if _is_lookup(routes, previous[n], n, joins[n][0])}
+    for name in reversed(distant):  # the farthest first, so that their columns are passed on
+        if name in lookups or previous[name] in lookups:
+            _merge(routes, name, previous[name], joins[name], is_lookup=name in lookups)
+    for name in distant:
+        if name not in routes.merged and name not in routes.unused:
+            _pass_keys(routes, name, previous[name], joins[name])
+    return routes
+
+
+def _joins(table: Table, other: Table, pairs: Sequence[tuple[str, str]]) -> list[Join]:
+    """The ways to join two tables: by each link, or by several as one composite key."""
+    singles = [Join((ours,), (theirs,)) for ours, theirs in pairs]
+    if unique := [join for join in singles if is_unique(other, join.other_columns)]:
+        # Earlier rows of the same customer still are a history, even if each is about one order.
+        return singles if time_of_events(other) else unique
+    ours, theirs = (tuple(names) for names in zip(*pairs, strict=True))
+    if len(pairs) > 1 and len(set(ours)) == len(set(theirs)) == len(pairs):
+        finest = max(singles, key=lambda join: other.columns[join.other_columns[0]].distinct)
+        groups = count_groups(key_codes(other, theirs))
+        matches = matching_rows(columns_of(table, ours), columns_of(other, theirs)) >= 0
+        if groups > other.columns[finest.other_columns[0]].distinct and matches.mean() > _MOSTLY:
+            is_timed = time_of_events(other) and not is_unique(other, theirs)
+            return [Join(ours, theirs), *(singles if is_timed else [])]
+    own = [join for join in singles if is_unique(table, join.columns)]
+    # Without times, the lines of a customer's other orders would include the future.
+    return own if own and not time_of_events(other) else singles
+
+
+def _is_lookup(routes: Routes, name: str, other: str, join: Join) -> bool:
+    """Whether each row has one row in the other table that describes it, and is no later event."""
+    time = time_of_events(routes.tables[other])
+    is_event = (
+        bool(time) and not is_update_time(time) and is_unique(routes.tables[name], join.columns)
+    )
+    return is_unique(routes.tables[other], join.other_columns) and not is_event
+
+
+def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lookup: bool) -> None:
+    """Adds the columns of a table, or totals of them, to the table that refers to it."""
+    other = routes.tables[name]
+    if not (other.is_complete and routes.tables[into].is_complete):
+        routes.unused[name] = TOO_LARGE
+        return
+    if not is_lookup and time_of_events(other):
+        routes.unused[name] = _too_far(name, into)
+        return
+    for join in joins:
+        source, names = other, routes.values(name)
+        if not is_lookup:
+            source = summary(other, join.other_columns, names)
+            names = [each for each in source.columns if each not in join.other_columns]
+        elif not is_unique(other, join.other_columns):
+            continue
+        prefix = name if len(joins) == 1 else subject(join.columns[0]) or name
+        added: dict[str, str] = {}
+        for old in names:
+            new = unused_name(f"{prefix}_{old}", {*routes.tables[into].columns, *added})
+            added[new] = old
+            routes.origins[into, new] = routes.origins.get((name, old), (name, old))
+        if added:
+            routes.tables[into] = with_lookups(routes.tables[into], source, join, added)
+            routes.changes.setdefault(into, []).append(f"has {', '.join(added)} from {name}")
+            routes.merged[name] = into
+    if name not in routes.merged:
+        routes.unused[name] = "it has only keys, names and times"
+
+
+def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
+    """Gives the rows of a table the key, and if they have none the time, of their parent rows."""
+    above, table = routes.tables[parent], routes.tables[name]
+    joins = [join for join in joins if is_unique(above, join.columns)]
+    if not joins or parent not in routes.joins:
+        routes.unused[name] = _too_far(name, parent)
+        return
+    if not (above.is_complete and table.is_complete):
+        routes.unused[name] = TOO_LARGE
+        return
+    for join in joins:
+        upward = Join(join.other_columns, join.columns)
+        prefix = parent if len(joins) == 1 else subject(join.other_columns[0]) or parent
+        wanted = [key for route in routes.joins[parent] for key in route.other_columns]
+        is_history = not all(is_unique(above, r.other_columns) for r in routes.joins[parent])
+        if is_history and not time_of_events(table) and (time := time_of_events(above)):
+            wanted.append(time)
+        copies = _copies(wanted, prefix, table)
+        table = with_lookups(table, above, upward, {new: old for old, new in copies.items()})
+        routes.ids |= {(name, new) for new in copies.values()}
+        routes.changes.setdefault(name, []).append(
+            f"has {', '.join(copies.values())} from {parent}"
+        )
+        routes.joins.setdefault(name, []).extend(
+            Join(route.columns, tuple(copies[key] for key in route.other_columns))
+            for route in routes.joins[parent]
+        )
+    routes.tables[name] = table
+
+
+def _copies(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str]:
+    """The names that columns of a parent get in a table."""
+    copies: dict[str, str] = {}
+    for name in dict.fromkeys(names):
+        is_clear = name not in table.columns and subject(name)
+        new = name if is_clear else f"{prefix}_{name}"
+        copies[name] = unused_name(new, {*table.columns, *copies.values()})
+    return copies
+
+
+def _too_far(name: str, through: str) -> str:
+    return (
+        f"it is linked only through {through}, and a row there has many rows in {name} that other "
+        "rows share. Add its key to the table that has the column to predict"
+    )

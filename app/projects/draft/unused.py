@@ -1,0 +1,58 @@
+"""Explains why tables are not used, and which option would change that."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+
+from tondo.app.projects.draft.links import Link, Links
+from tondo.app.projects.draft.routes import Routes
+from tondo.app.projects.draft.tables import Table
+
+
+def unused_tables(
+    tables: Sequence[Table], main: str, links: Links, routes: Routes
+) -> dict[str, str]:
+    """The reason for each table that the model reads nothing from."""
+    reached = links.reachable(main)
+    reasons = {}
+    for table in tables:
+        name = holder = table.name
+        while holder in routes.merged and holder not in routes.unused:
+            holder = routes.merged[holder]
+        if name not in reached:
+            reasons[name] = _not_linked(name, main, links, reached)
+        elif name in routes.unused:
+            reasons[name] = routes.unused[name]
+        elif holder in routes.unused:
+            reasons[name] = f"it is linked only through {holder}, which is not used"
+    return reasons
+
+
+def _not_linked(name: str, main: str, links: Links, reached: set[str]) -> str:
+    def would_connect(link: Link) -> bool:
+        return name in link.tables and bool(link.tables & reached)
+
+    for link, why in links.mismatched.items():
+        if would_connect(link):
+            return why
+    if possible := [link for link in links.possible if would_connect(link)]:
+        options = " or ".join(f"--link {shlex.quote(str(link))}" for link in possible[:3])
+        return f"its keys may match those of another table only by chance. If not, add {options}"
+    option = f"--link {main}.COLUMN={name}.COLUMN"
+    if others := sorted(links.reachable(name) - {name}):
+        linked = " and ".join(others)
+        return f"it is linked with {linked}, but not with {main}. Name a link with {option}"
+    return f"no link to it was found in the names or values of columns. Name one with {option}"
+
+
+def link_notes(main: str, links: Links) -> Iterator[str]:
+    """Points out further links between tables that are already connected."""
+    reached, linked = links.reachable(main), links.columns()
+    for link in links.possible:
+        if link.tables <= reached and link.source not in linked and link.is_likely:
+            linked.add(link.source)
+            yield (
+                f"Not linked: {'.'.join(link.source)}, which may refer to {link.target[0]}. If it "
+                f"does, add --link {shlex.quote(str(link))}."
+            )
