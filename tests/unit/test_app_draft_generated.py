@@ -1,0 +1,60 @@
+"""Drafted projects find the signal in generated relational data, and not its leaks."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+import tondo
+from tests.relational_data import SHAPES, make_case
+from tondo.app.projects.draft.project import draft_project
+from tondo.features.durations import DAY
+from tondo.features.reading.format import Format
+
+CASES = 204
+MARGINS = {"auc": 0.08, "r2": 0.15}
+"""How far a score may be above the honest one: over three standard errors of 360 test rows."""
+
+
+def check_case(seed: int, folder: Path) -> None:
+    """Drafts, applies, loads and trains a data set's project; with ``-s`` prints the scores."""
+    (folder / "files").mkdir()
+    case, project = make_case(seed, folder / "files"), folder / "shop"
+    lines = draft_project(
+        project, "shop", [folder / "files"], "target", format=Format(), ahead=case.ahead_days * DAY
+    )
+    report = "\n".join([case.description, *lines])
+    definitions = (project / "definitions.py").read_text()
+    as_numbers = set(re.findall(r'f\.col\("(\w+)"\)(?!\.cast\(str\)|\.is_not_null)', definitions))
+    numbered = {name for name in case.ids if f'"{name}": str' not in definitions}
+    assert not as_numbers & numbered, report
+    assert not [name for name in as_numbers if name.startswith(tuple(case.leaks))], report
+    store = tondo.open()
+    store.apply(project)
+    for file in (project / "data").iterdir():
+        store.ingest(file.stem, file)
+    metrics = store.train("shop.target", local=True, rounds=120)["metrics"]
+    if case.is_binary:
+        kind, score, chance = "auc", metrics["auc"], 0.5
+    else:
+        kind, score, chance = "r2", 1 - metrics["rmse"] ** 2 / case.main.target.var(), 0.0
+    honest = case.honest_score()
+    print(f"\n{seed} {case.description}: {kind} {score:.3f}, honestly {honest:.3f}")
+    assert score - chance > 0.5 * (honest - chance), report
+    assert score < honest + MARGINS[kind], report
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", range(len(SHAPES)))
+def test_each_shape_of_data_gives_an_honest_model(seed: int, tmp_path: Path) -> None:
+    """One data set of each shape."""
+    check_case(seed, tmp_path)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("seed", range(len(SHAPES), CASES))
+def test_generated_data_sets_give_honest_models(seed: int, tmp_path: Path) -> None:
+    """Every shape with every kind of leak, in varied spellings."""
+    check_case(seed, tmp_path)
