@@ -30,7 +30,7 @@ from tondo.app.models.costs import run_costs
 from tondo.app.models.request import RunRequest
 from tondo.app.models.rows import RowSource
 from tondo.app.models.runs import record_run
-from tondo.app.models.trainers import given_trainer, near_trainer, trainer_of, with_columns_of
+from tondo.app.models.trainers import importing, near_trainer, trainer_of
 from tondo.app.models.tuning import check_search, searched
 from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.client import Control, controlled_gallery, whoami
@@ -43,7 +43,6 @@ from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel
-from tondo.training.dataset import Dataset
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.learnable_rows import check_left_out, with_fixed_split
 from tondo.training.learned_rows import learned_rows
@@ -54,9 +53,7 @@ from tondo.training.promotion import Promote
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model, run_steps
 from tondo.training.stepping import Caching
-from tondo.training.steps import RunContext
-from tondo.training.trainers.estimators.pickled import is_pickle, model_in
-from tondo.training.trainers.port import FittedModel, LateTrainer, Trainer
+from tondo.training.trainers.port import LateTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
 
 Advance = Callable[[str, int, int], None]
@@ -157,17 +154,15 @@ class Run:
                 check_search(self.request.search, model, self.platform)
             if self.cluster is not None and self.cluster.owned:  # a joined one may still grow
                 check_fit(model, nodes_of(connect(self.cluster)))
-        elif is_pickle(self.request.file):
-            model = replace(model, train=partial(_given, self.request.file))
         else:
-            model = with_columns_of(self.request.file, model, self._rows.plans()[model.service])
+            model = importing(model, self.request, self._rows.plans()[model.service])
         model = replace(model, baselines=()) if self.request.is_trial else model
         model = with_fixed_split(model, self.platform.lake())
         return replace(self, model=model)._measured()
 
     def _measured(self) -> dict[str, Any]:
         gallery = controlled_gallery(self.platform, self.commands)
-        ports = self._ports(gallery)  # first, because it refuses a bad file before rows are joined
+        ports = self._ports(gallery)
         model, inputs = self.model, self._inputs(gallery)
         if self.request.is_trial:
             stepper = run_steps(model, inputs, ports, self.request.last or STEPS[-1])
@@ -195,9 +190,6 @@ class Run:
     def _ports(self, gallery: Gallery) -> RunPorts:
         reach = partial(connect, self.cluster) if self.cluster else None
         trainer: Trainer = LateTrainer(partial(trainer_of, self.platform, self.model, self.cluster))
-        if self.request.file is not None and not is_pickle(self.request.file):
-            plan = self._rows.plans()[self.model.service]
-            trainer = given_trainer(self.request.file, self.model, plan, self.request.fill)
         return RunPorts(
             gallery,
             self.platform.artifacts(),
@@ -276,8 +268,3 @@ class Run:
         status = run_status(phase, message, self.platform.clock.now(), about | detail)
         spec = self.request.spec(current_job())
         record_run(self.commands, self.request.run_id, spec, status)
-
-
-def _given(file: Path, context: RunContext, dataset: Dataset) -> FittedModel:
-    """The ``train`` step for an estimator that was trained elsewhere."""
-    return model_in(file, dataset)

@@ -145,13 +145,3 @@ def as_given(model: CanvasModel, file: Path, learned_until: int | None) -> Canva
     if learned_until is not None:
         about[UNTIL] = written(learned_until)
     return replace(model, parameters=about, baselines=())
-
-
-def with_columns_of(file: Path, model: CanvasModel, plan: ServicePlan) -> CanvasModel:
-    """Imports a file without options, for callers that do not use ``importing`` yet."""
-    return importing(model, RunRequest(model.family, {}, file=file), plan)
-
-
-def given_trainer(file: Path, model: CanvasModel, plan: ServicePlan, fill: str = "") -> Trainer:
-    """A trainer that the ``train`` step of ``with_columns_of`` does not call."""
-    return near_trainer(model)
