@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.checks import checked_duration, set_fields
+from tondo.features.durations import SECOND
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import Expr, col, micros
@@ -40,6 +41,7 @@ SPOT = "tondo-spot"
 STEPS = ("prepare", "train", "assemble", "evaluate")
 _FAMILY = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)+")
 _LISTS = ("baselines", "without")
+_FITTING = ("half_life", "refit")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -205,7 +207,9 @@ class CanvasModel:
     ranges for ``tondo tune`` by parameter. ``prepare``, ``train``, ``assemble`` and ``evaluate``
     replace the default steps in ``tondo.training.steps``. ``resources`` are those of the trainer's
     workers; a step in ``step_resources`` runs in a process of its own with these. ``without`` names
-    columns to leave out; what only they need is not read.
+    columns to leave out; what only they need is not read. With ``half_life``, such as ``days(90)``,
+    a training row counts half as much as one that is this much newer. With ``refit``, the model is
+    trained a second time, on the training and validation rows, for the best number of rounds.
     """
 
     family: str
@@ -236,6 +240,8 @@ class CanvasModel:
     quantiles: tuple[float, ...] = (0.1, 0.5, 0.9)
     step_resources: Mapping[str, Resources] = field(default_factory=dict)
     without: tuple[str, ...] = ()
+    half_life: int = 0
+    refit: bool = False
 
     def __post_init__(self) -> None:
         if not _FAMILY.fullmatch(self.family):
@@ -262,12 +268,35 @@ class CanvasModel:
                     f"{self.family} has no step {name!r}", did_you_mean(name, STEPS, "steps")
                 )
         self._check_answer()
+        self._check_fitting()
         if not self.metric:
             object.__setattr__(self, "metric", self.kind.metrics[0])
         if self.metric not in self.kind.metrics:
             raise DefinitionError(
                 f"{self.family}: metric {self.metric!r} does not fit {self.objective}",
                 f"Choose one of {', '.join(self.kind.metrics)}.",
+            )
+
+    def _check_fitting(self) -> None:
+        """Checks ``refit``, and that the rows can be weighted by ``half_life``."""
+        if not isinstance(self.refit, bool):
+            raise DefinitionError(f"{self.family}: refit must be true or false, not {self.refit!r}")
+        if self.half_life == 0:
+            return
+        if not isinstance(self.half_life, int) or self.half_life < SECOND:
+            raise DefinitionError(
+                f"{self.family}: half_life={self.half_life!r} is not a duration of 1 s or more",
+                "Write half_life=days(90) in the model's file, with days from tondo.features.",
+            )
+        if self.spine.time == ARRIVED:
+            raise DefinitionError(
+                f"{self.family} has a half_life, but its spine has no time",
+                "Name the column with Spine(time=…), or remove half_life.",
+            )
+        if self.framework not in ("xgboost", "lightgbm") or self.answer_kind == "ranking":
+            raise DefinitionError(
+                f"{self.family}: half_life needs xgboost or lightgbm, and is not for rankings",
+                "Remove half_life, and shorten the training period instead.",
             )
 
     def _check_answer(self) -> None:
@@ -347,6 +376,8 @@ class CanvasModel:
                 changes[name] = _whole(name, value)
             elif name in _LISTS:
                 changes[name] = _names(value)
+            elif name in _FITTING:
+                changes[name] = value
             elif name in ENDS:
                 ends[name] = _moment(name, value)
             elif isinstance(value, int):
@@ -358,6 +389,7 @@ class CanvasModel:
     def settings(self) -> dict[str, Any]:
         """All settings that affect the trained model, as data for the lineage."""
         settings = {name: getattr(self, name) for name in SETTINGS}
+        settings |= {name: value for name in _FITTING if (value := getattr(self, name))}
         if self.without:
             settings["without"] = ",".join(self.without)
         return {**self.parameters, "objective": self.objective, **settings, **self.split.ends()}

@@ -30,6 +30,7 @@ from tondo.training.trainers.settings import settings_of
 
 GROUP = "__group"
 """The column of a split's file that says which rows are ranked together."""
+WEIGHT = "__weight"
 MOST_CLASSES = 1_000
 PART_VALUES = 1 << 23
 """The most values in a row group of a split's file: trainers may read one after the other."""
@@ -278,25 +279,37 @@ def _hashes(names: pa.Array) -> Floats:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rows:
-    """What a trainer learns from: matrix, label and group of a split."""
+    """What a trainer learns from: matrix, label, group and weight of a split."""
 
     matrix: Matrix
     label: Floats
     group: Ints | None = None
+    weight: Floats | None = None
+
+    def take(self, index: Ints | slice) -> Rows:
+        """Some of the rows, in the order of the index."""
+        return Rows(
+            np.asarray(self.matrix[index]),
+            self.label[index],
+            None if self.group is None else self.group[index],
+            None if self.weight is None else self.weight[index],
+        )
 
 
 ReadParts = Callable[[Path, int, int], Iterator[Rows]]
 """Reads one of several parts of a file of rows, a piece at a time, as ``read_parts`` does."""
 
 
-def write_split(path: Path, split: Split) -> Path:
-    """Writes the matrix, label and group of a split to a Parquet file for a trainer."""
+def write_split(path: Path, split: Split, weight: Floats | None = None) -> Path:
+    """Writes a split, with the weight of each row, to a Parquet file for a trainer."""
     columns = {
         f"f{place}": pa.array(np.ascontiguousarray(column))
         for place, column in enumerate(split.matrix.T)
     }
     if split.group is not None:
         columns[GROUP] = pa.array(split.group)
+    if weight is not None:
+        columns[WEIGHT] = pa.array(weight)
     several = split.label.ndim > 1
     columns[LABEL] = pa.array(split.label.tolist() if several else split.label)
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -319,7 +332,7 @@ def read_parts(path: Path, shard: int = 0, shards: int = 1) -> Iterator[Rows]:
 
 
 def _share(table: pa.Table, first: int, shard: int, shards: int) -> Rows:
-    names = [name for name in table.column_names if name not in (LABEL, GROUP)]
+    names = [name for name in table.column_names if name not in (LABEL, GROUP, WEIGHT)]
     matrix = np.column_stack([table.column(name).to_numpy() for name in names])
     label, group = table.column(LABEL), None
     chosen = np.arange(len(matrix))[first::shards]
@@ -332,6 +345,7 @@ def _share(table: pa.Table, first: int, shard: int, shards: int) -> Rows:
         np.ascontiguousarray(matrix[chosen], dtype=np.float32),
         np.asarray(labels[chosen], dtype=np.float64),
         None if group is None else group[chosen],
+        table.column(WEIGHT).to_numpy()[chosen] if WEIGHT in table.column_names else None,
     )
 
 
@@ -342,10 +356,12 @@ def joined(parts: Iterable[Rows]) -> Rows:
         return first
     every = [first, *others]
     groups = [part.group for part in every if part.group is not None]
+    weights = [part.weight for part in every if part.weight is not None]
     return Rows(
         np.concatenate([part.matrix for part in every]),
         np.concatenate([part.label for part in every]),
         np.concatenate(groups) if groups else None,
+        np.concatenate(weights) if weights else None,
     )
 
 

@@ -135,6 +135,7 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     stepper.run_until("evaluate")
     dataset, fitted, _, evaluation = (stepper.outputs[name].value for name in STEPS)
     foreign = _foreign(model, dataset)
+    stepper.remarks.extend(_own_training_remarks(model, inputs))
     stepper.remarks.extend(filter(None, (overlap(model, dataset), foreign, fitted.remark)))
     near = replace(context, trainer=ports.baseline_trainer or ports.trainer)
     baselines = {
@@ -262,6 +263,18 @@ def _foreign(model: CanvasModel, dataset: Dataset) -> str:
         return ""
     what = f"{model.parameters[IMPORTED]} may have learned from the test rows"
     return f"{what}; if it has not, import it with --learned-until"
+
+
+def _own_training_remarks(model: CanvasModel, inputs: RunInputs) -> list[str]:
+    """Names the settings that only the default train step applies, if the model has its own."""
+    is_fitted_already = inputs.parents or IMPORTED in model.parameters
+    if model.train is None or is_fitted_already:
+        return []
+    return [
+        f"{name} has no effect unless the model's train step calls steps.train."
+        for name in ("half_life", "refit")
+        if getattr(model, name)
+    ]
 
 
 def _blind(dataset: Dataset) -> str:

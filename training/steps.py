@@ -28,6 +28,7 @@ from tondo.training.progress import Progress, Report
 from tondo.training.retrieval import item_places, items_of, judged
 from tondo.training.spine import not_learnable
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
+from tondo.training.training_rows import combined, recency_weights
 
 SAMPLES = 200
 
@@ -53,22 +54,39 @@ def prepare(context: RunContext) -> Dataset:
 def train(context: RunContext, dataset: Dataset) -> FittedModel:
     """Trains on the training split, with early stopping on the validation split.
 
+    With ``refit``, it then trains on both splits for the best number of rounds.
     Raises BadInput if the objective is binary, but a label is neither 0 nor 1.
     """
     model, labels = context.model, [split.label for split in dataset.splits().values()]
     if model.answer_kind == "probability" and not all(np.isin(x, (0, 1)).all() for x in labels):
         raise not_learnable(model, np.unique(np.concatenate(labels)).tolist())
-    return fit(context, dataset)
+    fitted = fit(context, dataset)
+    return _refit(context, dataset, fitted) if model.refit else fitted
+
+
+def _refit(context: RunContext, dataset: Dataset, first: FittedModel) -> FittedModel:
+    """Keeps the curve of the first training, since only that was measured on unseen rows."""
+    model = replace(context.model, rounds=first.best_round + 1, early_stopping=0)
+    # Checkpoints are kept by run id, and the second training must not resume the first.
+    again = replace(context, model=model, run_id=f"{context.run_id}-refit")
+    rows = combined(dataset.train, _validation_rows(model, dataset))
+    second = fit(again, replace(dataset, train=rows))
+    return replace(
+        second,
+        curve=first.curve,
+        seconds=first.seconds + second.seconds,
+        attempts=first.attempts + second.attempts - 1,
+    )
 
 
 def fit(context: RunContext, dataset: Dataset) -> FittedModel:
     """The same for any labels that the trainer can learn, such as probabilities."""
     model, data = context.model, context.folder / "data"
-    validate = _known_rows(dataset.validate) if model.answer_kind == "classes" else dataset.validate
+    weights = recency_weights(model, dataset.train)
     job = TrainingJob(
         name=f"{model.family}-{context.run_id}",
-        train=write_split(data / "train.parquet", dataset.train),
-        validate=write_split(data / "validate.parquet", validate),
+        train=write_split(data / "train.parquet", dataset.train, weights),
+        validate=write_split(data / "validate.parquet", _validation_rows(model, dataset)),
         parameters={**model.parameters, "objective": model.objective},
         rounds=model.rounds,
         early_stopping=model.early_stopping,
@@ -118,10 +136,21 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
 
 
 def evaluate(context: RunContext, dataset: Dataset, package: Package) -> Evaluation:
-    """Evaluates every split and segment with the runtime that will serve the model."""
+    """Evaluates every split and segment with the runtime that will serve the model.
+
+    A refitted model has no validation metrics, because it has learned from those rows.
+    """
     model = context.model
     read = dataset.read_by(package)
-    return measure(model.service, read, judged(package, items_of(dataset)), model.segments)
+    evaluation = measure(model.service, read, judged(package, items_of(dataset)), model.segments)
+    if not model.refit:
+        return evaluation
+    metrics = tuple(metric for metric in evaluation.metrics if metric.split != "validate")
+    return replace(evaluation, metrics=metrics)
+
+
+def _validation_rows(model: CanvasModel, dataset: Dataset) -> Split:
+    return _known_rows(dataset.validate) if model.answer_kind == "classes" else dataset.validate
 
 
 def _known_rows(split: Split) -> Split:

@@ -27,7 +27,7 @@ _ABOUT = (
     "search",
     "step_resources",
 )
-_LEARNING = ("rounds", "early_stopping", "report_every", "seed", "resources")
+_LEARNING = ("rounds", "early_stopping", "report_every", "seed", "resources", "half_life", "refit")
 _PREPARING = ("objective", "pretrained", "max_tokens")
 """Parameters by which the labels or columns of a model are made."""
 _WHOLE = frozenset({"__dict__", "asdict", "fields", "getattr", "settings", "train", "vars"})

@@ -202,6 +202,7 @@ def _dataset(
     return lightgbm.Dataset(
         rows.matrix,
         label=rows.label,
+        weight=rows.weight,
         group=None if rows.group is None else np.unique(rows.group, return_counts=True)[1],
         reference=like,
         categorical_feature=[place for place, size in enumerate(job.categories) if size],

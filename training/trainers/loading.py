@@ -17,7 +17,7 @@ import numpy as np
 
 from tondo.training.dataset import PART_VALUES, Rows, joined
 from tondo.training.errors import TrainingError
-from tondo.training.package.arrays import Ints, Matrix
+from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import FORGOTTEN
 from tondo.training.trainers.port import TrainingJob
 
@@ -57,7 +57,7 @@ def by_group(rows: Rows) -> Rows:
     if rows.group is None:
         return rows
     order, step = np.argsort(rows.group, kind="stable"), rows_at_once(rows.matrix)
-    parts = (_taken(rows, order[start : start + step]) for start in range(0, len(order), step))
+    parts = (rows.take(order[start : start + step]) for start in range(0, len(order), step))
     return _on_disk(parts) if is_on_disk(rows.matrix) else joined(parts)
 
 
@@ -77,11 +77,6 @@ def forgetful(parts: Iterable[Rows], categories: Sequence[int]) -> Iterator[Rows
             matrix[:, places] = np.where(is_hidden, np.nan, matrix[:, places])
             rows = replace(rows, matrix=matrix)
         yield rows
-
-
-def _taken(rows: Rows, order: Ints) -> Rows:
-    group = None if rows.group is None else rows.group[order]
-    return Rows(rows.matrix[order], rows.label[order], group)
 
 
 def _on_disk(parts: Iterable[Rows]) -> Rows:

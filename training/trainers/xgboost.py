@@ -180,6 +180,7 @@ def _arrays(job: TrainingJob, rows: Rows) -> dict[str, Any]:
     return {
         "data": rows.matrix,
         "label": rows.label,
+        "weight": rows.weight,
         "feature_types": types,
         **({} if rows.group is None else {"qid": rows.group}),
     }
@@ -195,17 +196,12 @@ class _Parts(xgboost.DataIter):  # type: ignore[misc]
     def next(self, input_data: Callable[..., None]) -> bool:
         """Passes on the next part, if there is one."""
         start, end = self._start, self._start + rows_at_once(self._rows.matrix)
-        matrix, label, group = self._rows.matrix, self._rows.label, self._rows.group
+        label, group = self._rows.label, self._rows.group
         if start >= len(label):
             return False
         if group is not None and end < len(label):
             end = int(np.searchsorted(group, group[end - 1], side="right"))
-        part = Rows(
-            np.asarray(matrix[start:end]),
-            label[start:end],
-            None if group is None else group[start:end],
-        )
-        input_data(**_arrays(self._job, part))
+        input_data(**_arrays(self._job, self._rows.take(slice(start, end))))
         self._start = end
         return True
 

@@ -3,16 +3,35 @@
 from __future__ import annotations
 
 from tondo.app.projects.draft.choices import Choices
+from tondo.features.durations import DAY
 
 _FEW_ROWS = 5_000
+_MOST_ROWS_TO_REFIT = 200_000
+"""With more rows, the validation rows add too little to be worth a second training."""
 _SMALL = '{"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}'
 _LARGE = '{"eta": 0.1, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.8}'
 
 
 def learner_arguments(choices: Choices) -> dict[str, str]:
     """The arguments of ``CanvasModel`` that control fitting, as Python source by name."""
+    rows, half_life = choices.main.rows, half_life_days(choices)
     return {
-        "parameters": _SMALL if choices.main.rows < _FEW_ROWS else _LARGE,
+        "parameters": _SMALL if rows < _FEW_ROWS else _LARGE,
         "rounds": "1000",
         "early_stopping": "50",
+        "refit": "True" if rows <= _MOST_ROWS_TO_REFIT else "",
+        "half_life": f"days({half_life})" if half_life else "",
     }
+
+
+def half_life_days(choices: Choices) -> int:
+    """Half of the time that the rows cover; 0 for a random split, or less than a week of rows.
+
+    That lets a model follow changes over time. If nothing changes, it costs about as much as
+    leaving out a tenth of the rows.
+    """
+    if choices.by:
+        return 0
+    times = choices.main.columns[choices.time].times
+    days = int(times.max() - times.min()) // DAY
+    return days // 2 if days >= 7 else 0

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 import numpy as np
 
 from tondo.app.projects.draft.choices import Choices
-from tondo.app.projects.draft.learner import learner_arguments
+from tondo.app.projects.draft.learner import half_life_days, learner_arguments
 from tondo.app.projects.draft.outcomes import Outcome
 from tondo.app.projects.draft.source_text import WIDTH, literal
 from tondo.app.projects.draft.splitting import balanced_seed
@@ -38,8 +38,9 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
         shares = ", validate=0.15, test=0.2" if main.rows < _FEW_ROWS else ""
         seed = balanced_seed(main, choices.by, *((0.15, 0.2) if shares else (0.1, 0.1)))
         split = f"RandomSplit(by={columns}{shares}{f', seed={seed}' if seed else ''})"
-    if outcome.happened is not None:
-        imports.append("from tondo.features import col")
+    uses = {"col": outcome.happened is not None, "days": half_life_days(choices) > 0}
+    if functions := [function for function, is_used in uses.items() if is_used]:
+        imports.append(f"from tondo.features import {', '.join(functions)}")
     names = ", ".join(sorted(["CanvasModel", "Gates", "Spine", split.partition("(")[0]]))
     imports.append(f"from tondo.training import {names}")
     arguments = {

@@ -1,0 +1,37 @@
+"""The rows that a model is fitted on: with the validation rows for a refit, and their weights."""
+
+from __future__ import annotations
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.training.canvas import CanvasModel
+from tondo.training.dataset import Split
+from tondo.training.package.arrays import Floats
+
+
+def combined(first: Split, second: Split) -> Split:
+    """The rows of two splits as one. Rows of different splits are never ranked together."""
+    group = None
+    if first.group is not None and second.group is not None:
+        offset = first.group.max() - second.group.min() + 1
+        group = np.concatenate([first.group, second.group + offset])
+    return Split(
+        pa.concat_tables([first.table, second.table]),
+        np.concatenate([first.matrix, second.matrix]),
+        np.concatenate([first.label, second.label]),
+        group,
+    )
+
+
+def recency_weights(model: CanvasModel, split: Split) -> Floats | None:
+    """Weights that halve with each ``half_life`` of a row's age, or None without a half-life.
+
+    Their mean is 1, so that parameters such as ``min_child_weight`` keep their meaning.
+    """
+    if not model.half_life:
+        return None
+    column = split.table.column(model.spine.time)
+    times = column.cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64()).to_numpy()
+    weights = np.exp2((times - times.max()) / int(model.half_life))
+    return np.asarray(weights / weights.mean())
