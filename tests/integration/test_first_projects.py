@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from statistics import fmean
 
+import numpy as np
 import pandas as pd
 import pytest
 from sklearn.compose import make_column_transformer
@@ -25,6 +26,7 @@ from sklearn.preprocessing import OneHotEncoder, StandardScaler
 
 import tondo
 from tondo.app.projects.draft.project import draft_project
+from tondo.app.projects.draft.tables import read_tables
 from tondo.app.projects.loading import load_model
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
@@ -118,18 +120,16 @@ def _careful_baseline(learned: pd.DataFrame, test: pd.DataFrame, columns: list[s
     return search.fit(learned[columns], learned["__label"]).score(test[columns], test["__label"])
 
 
-def _splits(split):
-    """Several splits like this one: other seeds, or the same periods shrunk towards their start."""
+def _splits(model, table: Path):
+    """Several splits like the model's: with other seeds, or as if the table ended earlier."""
+    if isinstance(model.split, RandomSplit):
+        yield from (replace(model.split, seed=seed) for seed in range(SPLITS))
+        return
+    times = read_tables([table], Format())[0].columns[model.spine.time].times
     for number in range(SPLITS):
-        if isinstance(split, RandomSplit):
-            yield replace(split, seed=number)
-            continue
-        start, share = split.bounds()["train"][0], 1 - 0.05 * number
-        periods = {
-            name: tuple(start + int((moment - start) * share) for moment in period)
-            for name, period in split.bounds().items()
-        }
-        yield TimeSplit(**periods)
+        shares = np.array([0, 0.7, 0.85, 1]) * (1 - 0.05 * number)
+        start, validate, test, last = np.quantile(times, shares, method="lower").tolist()
+        yield TimeSplit((start, validate), (validate, test), (test, last + 1))
 
 
 @pytest.mark.release
@@ -146,7 +146,7 @@ def test_a_generated_model_is_close_to_a_careful_one(
     store.ingest(file.stem.lower().replace("-", "_"), file)
     (model_file,) = folder.glob("models/*/model.py")
     source, scores, baselines = model_file.read_text(), [], []
-    for split in _splits(load_model(model_file).split):
+    for split in _splits(load_model(model_file), tables / path):
         other_split = f"MODEL = replace(MODEL, split={split!r})\n"
         model_file.write_text(f"{source}from dataclasses import replace\n{other_split}")
         known_sets = {row["data"] for row in store.sets()}
