@@ -19,6 +19,7 @@ from tondo.training.dataset import ReadParts, Rows, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.kinds import KINDS
 from tondo.training.metrics import MEASURES, RISING, Outcomes
+from tondo.training.package.reasons import reason
 from tondo.training.trainers.loading import by_group, forgetful, is_on_disk, loaded
 from tondo.training.trainers.port import FittedModel, TrainingJob
 from tondo.training.trainers.resumable import (
@@ -240,7 +241,10 @@ def try_parameters(text: str) -> bytes:
     matrix = np.arange(400.0).reshape(200, 2)
     rows = lightgbm.Dataset(matrix, label=np.arange(200) % 2, params=tried)
     with _warnings_as_errors():
-        lightgbm.train({**tried, "num_threads": 1, "verbosity": 0}, rows, 1)
+        try:
+            lightgbm.train({**tried, "num_threads": 1, "verbosity": 0}, rows, 1)
+        except (TypeError, ValueError) as error:  # its Python code reads some parameters itself
+            raise lightgbm.basic.LightGBMError(error) from None
     return b""
 
 
@@ -252,7 +256,8 @@ def _warnings_as_errors(name: str = "") -> Iterator[None]:
     try:
         yield
     except lightgbm.basic.LightGBMError as error:
-        raise TrainingError(f"{about}LightGBM failed: {error}", "Check its parameters.") from None
+        what = f"{about}LightGBM failed: {reason(error)}"
+        raise TrainingError(what, "Check its parameters.") from None
     if caught.unknown:
         raise TrainingError(
             f"{about}LightGBM has no parameter {', '.join(caught.unknown)}", "Check the spelling."
