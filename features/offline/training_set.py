@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.boundary import boundary
 from tondo.features.clock import Clock, SystemClock
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import DATABASE_VERSION, uses_zones
@@ -28,7 +29,7 @@ from tondo.features.offline.lake import Erased, Lake
 from tondo.features.offline.lake_files import sync
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import EVENT_TIME, spine_parts
-from tondo.features.offline.splits import Split, rows_of, split_data, split_from
+from tondo.features.offline.splits import Split, rows_of, split_data, split_from, with_plain_keys
 from tondo.features.plan import ServicePlan
 from tondo.features.reading.files import file_digest
 from tondo.features.serial import canonical, from_data, to_data
@@ -73,6 +74,7 @@ class TrainingSet:
         """The spine it was made from, as Parquet."""
         return Path(self.folder) / SPINE
 
+    @boundary
     def table(self, split: str | None = None) -> pa.Table:
         """The rows, or those of one split. Raises NotFound for a split that was not declared."""
         rows = pq.read_table(self.path)
@@ -101,7 +103,8 @@ def build_training_set(
     """
     snapshots = read_snapshots(plan, lake)
     with making(Path(folder)) as new:
-        write_tables(new / SPINE, spine_parts(spine, plan, time_column))
+        parts = spine_parts(spine, plan, time_column)
+        write_tables(new / SPINE, (with_plain_keys(p, (splits or {}).values()) for p in parts))
         record = {
             "plan": to_data(plan),
             "time_column": time_column,
@@ -141,6 +144,7 @@ def build_training_set(
     return load_training_set(final)
 
 
+@boundary
 def load_training_set(folder: str | Path) -> TrainingSet:
     """The record in a training set's folder. Raises NotFound or DamagedData."""
     path = Path(folder) / RECORD
