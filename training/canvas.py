@@ -281,13 +281,10 @@ class CanvasModel:
         """Checks ``refit``, and that the rows can be weighted by ``half_life``."""
         if not isinstance(self.refit, bool):
             raise DefinitionError(f"{self.family}: refit must be true or false, not {self.refit!r}")
-        if self.half_life == 0:
+        if not self.half_life:
             return
-        if not isinstance(self.half_life, int) or self.half_life < SECOND:
-            raise DefinitionError(
-                f"{self.family}: half_life={self.half_life!r} is not a duration of 1 s or more",
-                "Write half_life=days(90) in the model's file, with days from tondo.features.",
-            )
+        half_life = checked_duration(self.family, "half_life", self.half_life, SECOND)
+        set_fields(self, half_life=half_life)
         if self.spine.time == ARRIVED:
             raise DefinitionError(
                 f"{self.family} has a half_life, but its spine has no time",

@@ -38,7 +38,7 @@ def check_against_constant(
 
     The constant is fitted to the training rows, or to the validation rows if that is better.
     ``test`` has the model's scores. Those of the ``validation`` rows are only computed if the test
-    rows alone do not rule out chance.
+    rows alone do not rule out chance, and never for a refitted model, which has learned them.
     """
     metric, answer = model.metric, dataset.answer
     ours = _predictions(answer, [dataset.test], test)
@@ -70,7 +70,7 @@ def check_against_constant(
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
     earlier = groups_of(model, dataset.validate.table)
-    if is_beyond_chance(
+    if not model.refit and is_beyond_chance(
         _predictions(answer, splits, np.concatenate([validation(), test])),
         constant(dataset.train, splits),
         np.concatenate([earlier + groups.max() + 1, groups]),

@@ -14,8 +14,9 @@ from tests.trained import tried_here
 from tests.unit.test_training_run import Runner
 from tondo.features import hours, ref
 from tondo.features.errors import DefinitionError
-from tondo.training import RandomSplit, Spine, steps
+from tondo.training import Gates, RandomSplit, Spine, steps
 from tondo.training.dataset import Split, TrainingFrame, read_rows, write_split
+from tondo.training.promotion import Hold
 from tondo.training.trainers.resumable import local_trainer
 from tondo.training.training_rows import combined
 
@@ -67,6 +68,23 @@ def test_an_own_train_step_gets_a_remark(tmp_path):
     assert any(remark.startswith("refit has no effect") for remark in result.remarks)
 
 
+def test_a_refitted_model_cannot_pass_on_the_rows_that_it_has_learned(tmp_path):
+    """Deep trees memorize random labels, which would look like skill on the validation rows."""
+    runner, decisions = Runner(tmp_path), []
+    model = flights_model(
+        ROWS, refit=True, early_stopping=0, parameters={}, gates=Gates(significance=0.001)
+    )
+    for seed in range(4):
+        labels = pa.array(np.random.default_rng(seed).integers(0, 2, ROWS).astype(float))
+        frame = flights_frame(ROWS).drop_columns(["__label"]).append_column("__label", labels)
+        pq.write_table(frame, tmp_path / f"{seed}.parquet")
+        runner.frames = {"late": TrainingFrame(flights_plan(), (tmp_path / f"{seed}.parquet",), {})}
+        with tried_here():
+            decisions.append(runner.run(model, f"run-{seed}").decision)
+    assert all(isinstance(decision, Hold) for decision in decisions)
+    assert any("may be chance" in decision.why for decision in decisions)
+
+
 def test_weights_stay_with_their_rows_in_each_shard(tmp_path):
     """Workers read every n-th row of the file."""
     split = Split(pa.table({}), LABELS.reshape(-1, 1).astype(np.float32), LABELS)
@@ -84,8 +102,8 @@ def test_groups_of_two_splits_stay_apart():
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"half_life": 90}, "not a duration"),
-        ({"half_life": "90d"}, "not a duration"),
+        ({"half_life": 90}, "half_life"),
+        ({"half_life": "90d"}, "half_life"),
         ({"half_life": hours(1), "framework": "torch"}, "needs xgboost or lightgbm"),
         (
             {
