@@ -30,6 +30,7 @@ from tondo.app.models.costs import run_costs
 from tondo.app.models.request import RunRequest
 from tondo.app.models.rows import RowSource
 from tondo.app.models.runs import record_run
+from tondo.app.models.signed_columns import checking_signature, in_signed_order
 from tondo.app.models.trainers import importing, near_trainer, trainer_of
 from tondo.app.models.tuning import check_search, searched
 from tondo.app.models.user_errors import user_errors
@@ -43,10 +44,12 @@ from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.elsewhere import IMPORTED
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.learnable_rows import check_left_out, with_fixed_split
 from tondo.training.learned_rows import learned_rows
 from tondo.training.package import load_package
+from tondo.training.package.mlflow import unpacked
 from tondo.training.parameters import check_parameters
 from tondo.training.progress import Progress
 from tondo.training.promotion import Promote
@@ -144,18 +147,27 @@ class Run:
             self._record(phase, message, usage, **detail)
 
     def _result(self) -> dict[str, Any]:
-        model = self.model
-        if self.request.file is None:
-            caching = self._caching()
-            check_parameters(model, caching.cache if caching else None)
-            if model.without and self.recorded_inputs is None:
-                check_left_out(model, self._rows.plans()[model.service])
-            if self.request.search is not None:
-                check_search(self.request.search, model, self.platform)
-            if self.cluster is not None and self.cluster.owned:  # a joined one may still grow
-                check_fit(model, nodes_of(connect(self.cluster)))
-        else:
-            model = importing(model, self.request, self._rows.plans()[model.service])
+        if self.request.file is not None:
+            return self._imported(self.request.file)
+        model, caching = self.model, self._caching()
+        check_parameters(model, caching.cache if caching else None)
+        if model.without and self.recorded_inputs is None:
+            check_left_out(model, self._rows.plans()[model.service])
+        if self.request.search is not None:
+            check_search(self.request.search, model, self.platform)
+        if self.cluster is not None and self.cluster.owned:  # a joined one may still grow
+            check_fit(model, nodes_of(connect(self.cluster)))
+        return self._result_of(model)
+
+    def _imported(self, given: Path) -> dict[str, Any]:
+        plan = self._rows.plans()[self.model.service]
+        with unpacked(given) as (file, names):
+            model = replace(self.model, parameters={**self.model.parameters, IMPORTED: file.name})
+            model = in_signed_order(model, names, plan)
+            model = importing(model, replace(self.request, file=file), plan)
+            return self._result_of(checking_signature(model, names))
+
+    def _result_of(self, model: CanvasModel) -> dict[str, Any]:
         model = replace(model, baselines=()) if self.request.is_trial else model
         model = with_fixed_split(model, self.platform.lake())
         return replace(self, model=model)._measured()

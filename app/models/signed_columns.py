@@ -1,0 +1,58 @@
+"""Gives an imported model file the order of columns that MLflow's signature has for it.
+
+A model that was fitted on an array has no names of its own, and MLflow passes it the columns in the
+order of the signature.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from tondo.app.errors import BadInput
+from tondo.features.plan import ServicePlan
+from tondo.training.canvas import CanvasModel
+from tondo.training.dataset import Dataset
+from tondo.training.package import MatrixColumn, matrix_columns
+from tondo.training.package.file_columns import listed, match_columns
+from tondo.training.steps import RunContext
+from tondo.training.trainers.port import FittedModel
+
+
+def in_signed_order(model: CanvasModel, names: Sequence[str], plan: ServicePlan) -> CanvasModel:
+    """The model with the columns of a signature, if the family has them all."""
+    if names:
+        with suppress(BadInput):  # a pipeline may drop the others; see checking_signature
+            columns = match_columns(names, (), matrix_columns(plan, model.columns))
+            return replace(model, columns={column.name: column.expr for column in columns})
+    return model
+
+
+def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
+    """The model with a ``train`` step that refuses a file which would read other columns."""
+    if not names or (train := model.train) is None:
+        return model
+
+    def checked(context: RunContext, dataset: Dataset) -> FittedModel:
+        fitted = train(context, dataset)
+        read = fitted.columns or dataset.columns
+        signed = [column for name in names for column in _named(name, read)]
+        if all(column in signed for column in read):
+            return fitted
+        what = (
+            f"the model's signature has {listed(names)}, but it would read the family's "
+            f"{listed(column.name for column in read)} by position"
+        )
+        if any(column in signed for column in read):
+            raise BadInput(what, "Declare the signature's columns as columns= in model.py.")
+        return replace(fitted, remark="; ".join(filter(None, (fitted.remark, what))))
+
+    return replace(model, train=checked)
+
+
+def _named(name: str, columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
+    try:
+        return match_columns([name], (), columns)
+    except BadInput:
+        return []

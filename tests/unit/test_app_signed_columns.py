@@ -1,0 +1,72 @@
+"""A model that was fitted on an array reads its columns in the order of MLflow's signature."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+from zipfile import ZipFile
+
+import joblib
+import numpy as np
+import pytest
+import xgboost
+import yaml
+from sklearn.linear_model import LogisticRegression
+
+from tests.trained import tried_here
+from tests.unit.conftest import create_table
+from tests.unit.test_app_model_import import MODEL, payments
+from tondo.app.platform.compose import open_platform
+from tondo.features.errors import DamagedData
+from tondo.training.package.mlflow import unpacked
+
+pytestmark = pytest.mark.usefixtures("no_plots")
+
+
+def saved(folder: Path, flavour: str, names: list[str]) -> Path:
+    """The folder of a model without names, whose second input says whether an amount is large."""
+    matrix = np.random.default_rng(0).uniform(0, 20, (300, 2))
+    folder.mkdir()
+    if flavour == "xgboost":
+        rows = xgboost.DMatrix(matrix, label=matrix[:, 1] > 10)
+        xgboost.train({"objective": "binary:logistic"}, rows, 5).save_model(folder / "model.ubj")
+    else:
+        joblib.dump(LogisticRegression().fit(matrix, matrix[:, 1] > 10), folder / "model.pkl")
+    files = {"xgboost": {"data": "model.ubj"}, "sklearn": {"pickled_model": "model.pkl"}}
+    inputs = json.dumps([{"type": "double", "name": name} for name in names])
+    about = {"flavors": {flavour: files[flavour]}, "signature": {"inputs": inputs}}
+    (folder / "MLmodel").write_text(yaml.safe_dump(about))
+    return folder
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("flavour", ["xgboost", "sklearn"])
+def test_the_signature_wins_over_position(
+    tondo: Any, shop: Path, tmp_path: Path, flavour: str
+) -> None:
+    """The family has the mean first. A signature that contradicts its columns is refused."""
+    (shop / "models" / "fraud" / "model.py").write_text(MODEL)
+    assert tondo("apply", shop, "--yes").code == 0
+    create_table(open_platform().lake(), "lake.payments", payments())
+
+    def imported(*names: str) -> Any:
+        folder = saved(tmp_path / names[0], flavour, list(names))
+        with tried_here():
+            return tondo("models", "import", "shop.fraud", folder, "-o", "json")
+
+    ran = imported("count_3h", "mean_3h")
+    assert ran.code == 0, ran.err
+    assert ran.data["value"] > 0.8
+    assert ran.data["parameters"]["imported"] in ("model.ubj", "model.pkl")
+    if flavour == "xgboost":
+        assert "signature has age, mean_3h" in imported("age", "mean_3h").err
+
+
+def test_an_archive_of_data_has_no_pickle(tmp_path: Path) -> None:
+    """Importing it takes no permission to run code."""
+    with ZipFile(file := tmp_path / "model.mlflow-data", "w") as archive:
+        archive.writestr("tondo-signature.json", json.dumps({"file": "m.pkl", "columns": ["a"]}))
+        archive.writestr("model", b"")
+    with pytest.raises(DamagedData, match="not only data"), unpacked(file):
+        pass
