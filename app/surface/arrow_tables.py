@@ -15,7 +15,13 @@ import pyarrow as pa
 
 from tondo.app.errors import BadInput, TondoError
 from tondo.app.surface.python_wording import in_python_terms
-from tondo.features.frames.files import restored, stored_table, with_row_numbers, write_frame
+from tondo.features.frames.files import (
+    restored,
+    stored_table,
+    with_row_numbers,
+    with_views,
+    write_frame,
+)
 from tondo.features.frames.frame import read_frame
 from tondo.features.reading.names import plain
 
@@ -100,7 +106,7 @@ def load_readable(rows: Any, load: Callable[[Any], dict[str, Any]]) -> dict[str,
         return load(rows)
     frame = read_frame(rows)
     problems = {column.name: column.problem for column in frame.columns if column.problem}
-    readable = [column for column in frame.columns if column.name not in problems]
+    readable = [with_views(column) for column in frame.columns if column.name not in problems]
     if problems and not readable:
         raise next(iter(problems.values()))
     try:

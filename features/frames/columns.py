@@ -44,6 +44,7 @@ class FrameColumn:
     ``values`` are returned to the caller, and ``stored`` are the same in a type that Parquet has.
     If Arrow has no type for the values, both are text and ``is_text_copy`` is set. ``problem`` is
     then the error to raise if features read the column. ``pandas_type`` names a nullable dtype.
+    ``was_view`` says that the library holds the text as Arrow's ``string_view``.
     """
 
     name: str
@@ -52,6 +53,7 @@ class FrameColumn:
     is_text_copy: bool = False
     problem: BadInput | None = None
     pandas_type: str = ""
+    was_view: bool = False
 
 
 def read_column(name: str, values: Any) -> FrameColumn:
@@ -113,7 +115,8 @@ def _of_polars(name: str, series: Any) -> FrameColumn:
     if any(word in str(series.dtype.base_type()) for word in ("Object", "Int128")):
         return _of_python(name, series.to_list())
     try:
-        return _of_arrow(name, series.to_arrow())
+        column = _of_arrow(name, series.to_arrow())
+        return replace(column, was_view=is_from("polars", series.dtype, "String"))
     except CONVERSION_ERRORS:
         return _of_python(name, series.to_list())
 
@@ -124,6 +127,7 @@ def _of_arrow(name: str, values: Any) -> FrameColumn:
     if getattr(values.type, "extension_name", "") in ("pandas.period", "pandas.interval"):
         texts = _texts(values.type.to_pandas_dtype().__from_arrow__(values).tolist())
         return FrameColumn(name, values, texts)
+    was_view = pa.types.is_string_view(values.type)
     try:
         values = _cast(values, _without_views(values.type))
         stored = _cast(values, _stored_type(values.type))
@@ -133,7 +137,7 @@ def _of_arrow(name: str, values: Any) -> FrameColumn:
         what = f"column {name!r} has the type {values.type}, which features cannot read"
         problem = BadInput(what, "Convert it to numbers, text or times.")
         return FrameColumn(name, values, _texts(values.to_pylist()), problem=problem)
-    return FrameColumn(name, values, stored)
+    return FrameColumn(name, values, stored, was_view=was_view)
 
 
 def _cast(values: Any, kind: pa.DataType) -> Any:

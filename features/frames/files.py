@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -49,6 +50,19 @@ def write_frame(frame: Frame, folder: Path) -> Path:
     return parquet
 
 
+def with_views(column: FrameColumn) -> FrameColumn:
+    """The column with text stored as its library holds it.
+
+    Ingestion recognizes rows by the bytes of their file, which earlier releases wrote this way.
+    """
+    if column.was_view:
+        with suppress(pa.ArrowNotImplementedError):  # older versions of Arrow cannot write views
+            views = column.stored.cast(pa.string_view())
+            _as_read(pa.schema([("text", views.type)]))
+            return replace(column, stored=views)
+    return column
+
+
 def check_readable(place: str, schema: pa.Schema, needed: Iterable[str]) -> None:
     """Raises BadInput if a needed column of such a file is only text in place of other values."""
     marked = {field.name: field.metadata for field in schema if _PROBLEM in (field.metadata or {})}
@@ -84,14 +98,15 @@ def restored(frame: Frame, result: pa.Table) -> pa.Table:
             columns.append(FrameColumn(name, values, values))
         elif name != _ROW:
             columns.append(_rows_of(replace(column, name=name), positions))
-    columns += [_rows_of(level, positions) for level in frame.index]
+    index = () if frame.has_default_index and result.num_rows == frame.rows else frame.index
+    columns += [_rows_of(level, positions) for level in index]
     for column in columns:
         if column.is_text_copy:
             _log.warning("Arrow has no type for the values of %r: they are text now", column.name)
     return pa.Table.from_arrays(
         [*(column.values for column in columns), *result.columns[len(sent) :]],
         names=[*(column.name for column in columns), *result.column_names[len(sent) :]],
-        metadata=_pandas_metadata(columns, [level.name for level in frame.index]),
+        metadata=_pandas_metadata(columns, [level.name for level in index]),
     )
 
 

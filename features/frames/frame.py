@@ -24,13 +24,14 @@ _ROW_FORM = "Write each row as {'column': value}."
 class Frame:
     """Rows in memory, by column.
 
-    ``index`` has the levels of a pandas index, unless that only counts the rows from 0. Its named
-    levels are among the ``columns`` as well.
+    ``index`` has the levels of a pandas index, and its named levels are among the ``columns`` as
+    well. ``has_default_index`` says that the index only counts the rows from 0.
     """
 
     columns: Sequence[FrameColumn]
     rows: int
     index: Sequence[FrameColumn] = ()
+    has_default_index: bool = True
 
 
 def read_frame(rows: Any) -> Frame:
@@ -160,11 +161,10 @@ def _of_pandas(frame: Any) -> Frame:
         if label is not None and _name_of(label) not in (_name_of(name) for name, _ in columns):
             columns.append((label, values))
     result = _of_columns(columns, len(frame))
-    is_count = index.dtype.kind in "iu" and index.tolist() == list(range(len(index)))
-    if is_count or not len(index):
-        return result
+    count = frame.iloc[:, :0].reset_index(drop=True).index
+    is_default = not len(index) or (index.dtype.kind in "iu" and index.equals(count))
     kept = [read_column(f"__index_level_{n}__", values) for n, values in enumerate(levels)]
-    return dataclasses.replace(result, index=kept)
+    return dataclasses.replace(result, index=kept, has_default_index=is_default)
 
 
 def _is_pandas_row(series: Any) -> bool:

@@ -74,11 +74,16 @@ def _with_types(
     for table in tables:
         typed = table
         for name, dtype in types.items():
-            if (kind_of(table[name].type), dtype) in _CONVERTED:
+            kind, values = kind_of(table[name].type), table[name]
+            if (kind, dtype) in _CONVERTED:
                 column = Column(file, name, first_row)
-                _check_exact(column, table[name])
-                values = cast_column(column, table[name], dtype)
-                typed = typed.set_column(table.column_names.index(name), name, values)
+                _check_exact(column, values)
+                values = cast_column(column, values, dtype)
+            elif (kind, dtype) == ("float", "str"):  # NaN is how pandas writes missing text
+                values = pc.if_else(values.is_null(nan_is_null=True), None, values)
+            else:
+                continue
+            typed = typed.set_column(table.column_names.index(name), name, values)
         first_row += table.num_rows
         yield typed
 

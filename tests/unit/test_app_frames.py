@@ -7,7 +7,9 @@ from typing import Any
 
 import numpy as np
 import pandas as pd
+import polars as pl
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import tondo
@@ -18,8 +20,9 @@ from tondo.features.offline.splits import EntitySplit, rows_of
 DEFINITIONS = """
 import tondo.features as f
 sales = f.Source("sales", table="lake.sales", event_time="at")
-by_shop = f.FeatureView("by_shop", f.Entity("shop", key="shop", type=int), sales, {"n": f.count()})
-by_code = f.FeatureView("by_code", f.Entity("code", key="code"), sales, {"n": f.count()})
+shop, code = f.Entity("shop", key="shop", type=int), f.Entity("code", key="code")
+by_shop = f.FeatureView("by_shop", entity=shop, source=sales, features={"n": f.count()})
+by_code = f.FeatureView("by_code", entity=code, source=sales, features={"n": f.count()})
 """
 SOLD, LATER = pd.Timestamp("2025-05-01", tz="UTC"), pd.Timestamp("2025-06-01", tz="UTC")
 
@@ -89,6 +92,17 @@ def test_splits_do_not_depend_on_the_type_of_text(store: tondo.Store) -> None:
     half, old = EntitySplit(("code",), 0, 500), pa.array(codes, pa.large_string())
     as_numbers = rows_of(pa.table({"code": range(40)}), "", half)["code"].cast(old.type)
     assert rows_of(pa.table({"code": old}), "", half)["code"] == as_numbers
+
+
+@pytest.mark.parametrize("form", [pd.DataFrame, pl.DataFrame, pa.table, dict])
+def test_rows_that_an_earlier_release_ingested_are_known(
+    store: tondo.Store, tmp_path: Path, form: Any
+) -> None:
+    """They are recognized by the bytes of their Parquet file, so these must stay the same."""
+    columns = {"shop": [9], "code": [form.__module__], "at": [SOLD.to_pydatetime()], "y": [0.5]}
+    pq.write_table(pa.table(form(columns)).replace_schema_metadata(None), tmp_path / "a.parquet")
+    store.ingest("sales", tmp_path / "a.parquet")
+    assert store.ingest("sales", form(columns))["nothingToDo"]
 
 
 def test_a_listing_with_uneven_rows_is_a_table() -> None:
