@@ -95,8 +95,8 @@ def make_case(seed: int, folder: Path) -> Case:
     return _Maker(seed, folder).case()
 
 
-def _draw(seed: int, *, is_family: bool) -> pd.DataFrame:
-    """Rows of Python values with some None, and a ``signal`` that depends on every field."""
+def draw_rows(seed: int, *, is_family: bool) -> pd.DataFrame:
+    """Rows of Python values with some None, and the ``noise`` of their labels."""
     random = np.random.default_rng(seed)
     values: dict[str, Any] = {
         "amount": np.round(random.normal(50, 20, ROWS), 2).tolist(),
@@ -140,7 +140,7 @@ class _Maker:
         self.columns = self.random.sample([*numbers, *self.texts], len(numbers) + len(self.texts))
         self.numbers = [name for name in self.columns if name in numbers]
         self.prefix = self.random.choice(["", "form__"])
-        self.training = _draw(2 * seed, is_family=False)
+        self.training = draw_rows(2 * seed, is_family=False)
         self.dtypes: dict[str, Any] = {}
         self.classes: list[Any] = []
         self.meanings: dict[Any, Any] = {}
@@ -157,7 +157,7 @@ class _Maker:
         if not self.is_named:
             fields = list(self.columns)
         fields += [name for name in ("city",) if name not in fields and self.random.random() < 0.3]
-        self.made = Case(self.about, fields, _draw(2 * self.seed + 1, is_family=True))
+        self.made = Case(self.about, fields, draw_rows(2 * self.seed + 1, is_family=True))
         self.about.append("+".join(self.columns))
         labels = self.labels()
         scores = getattr(self, self.library)(labels)
@@ -236,7 +236,7 @@ class _Maker:
         columns = {}
         for name in self.columns:
             dtype, values = self.dtypes.get(name), rows[name].tolist()
-            if dtype == "numbers" or (name == "zone" and self.dtypes.get("zone as") == "integers"):
+            if name == "zone" and self.dtypes.get("zone as") == "integers":
                 values = [None if value is None else int(value) for value in values]
             if name == "store" and self.dtypes.get("store as") == "texts":
                 values = [None if value is None else str(value) for value in values]

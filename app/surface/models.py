@@ -357,7 +357,7 @@ def import_model(
     fill: Annotated[
         str,
         typer.Option(
-            metavar="median|NUMBER", help="What an ONNX model reads in place of missing values."
+            metavar="median|NUMBER", help="What an ONNX model reads for every missing number."
         ),
     ] = "",
     learned_until: Annotated[

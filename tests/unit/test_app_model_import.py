@@ -60,7 +60,7 @@ def compared_only_if_it_has_not_seen_the_tests(tondo: Any, file: Path) -> None:
     ):
         ran = tondo("models", "import", "shop.fraud", file, "--promote", *until, "-o", "json")
         assert ran.data["promoted"] == promoted, ran.data["why"]
-        assert ("may have learned" in ran.data["why"]) == (not promoted)
+        assert ("theirs.json may have learned" in ran.data["why"]) == (not promoted)
         page = Path(ran.data["page"]).read_text()
         assert "did not learn from" not in page.partition("</header>")[0]
         assert ("as its importer says" in page) == bool(until)

@@ -39,7 +39,7 @@ from tondo.serving.replica import Replica
 from tondo.serving.web.access import OpenAccess
 from tondo.serving.web.shell import PredictionApp
 from tondo.training import CanvasModel, Spine, TimeSplit, steps
-from tondo.training.dataset import TrainingFrame, make_dataset
+from tondo.training.dataset import Dataset, TrainingFrame, make_dataset
 from tondo.training.package import Package
 from tondo.training.package.class_matching import ClassOptions
 from tondo.training.package.intake import inspected
@@ -86,8 +86,8 @@ def labeled_rows(case: Case) -> pa.Table:
     return rows.append_column("at", pa.array(TIMES, pa.timestamp("us", "UTC")))
 
 
-def imported(case: Case, folder: Path) -> Package:
-    """Imports a case as ``tondo models import`` does, but without a lake and child processes."""
+def prepared(case: Case, folder: Path) -> tuple[RunContext, Dataset, ImportOptions]:
+    """The family of a case with its rows, and the options of the import."""
     types = {name: TYPES[name] for name in case.fields}
     form = RequestView("form", request=types, features={name: col(name) for name in types})
     plan = resolve(Library.from_definitions([form, FeatureService("inputs", [form])]), "inputs")
@@ -102,14 +102,19 @@ def imported(case: Case, folder: Path) -> Package:
     options = ImportOptions(
         case.options.get("fill", ""), ClassOptions(spine.labels()[""], positive, tuple(classes))
     )
+    if not is_pickle(case.file):
+        model = with_inputs_of(case.file, inspected(case.file), model, plan)
+    context = RunContext(model, frame, "run", folder, LocalTrainer(), SystemClock(), silent)
+    return context, make_dataset(model, frame), options
+
+
+def imported(case: Case, folder: Path) -> Package:
+    """Imports a case as ``tondo models import`` does, but without a lake and child processes."""
+    context, dataset, options = prepared(case, folder)
     if is_pickle(case.file):
-        dataset = make_dataset(model, frame)
         fitted = unpickled_model(case.file, dataset, options)
     else:
-        model = with_inputs_of(case.file, inspected(case.file), model, plan)
-        dataset = make_dataset(model, frame)
         fitted = file_model(case.file, dataset, options, load=load_here)
-    context = RunContext(model, frame, "run", folder, LocalTrainer(), SystemClock(), silent)
     return steps.assemble(context, dataset, fitted)
 
 

@@ -59,7 +59,8 @@ class Expected:
     """What a model must fit: the number of columns, and its answer.
 
     ``fill`` has a value for each column that takes the place of missing ones, for models that
-    cannot read those. ``categories`` has the number of categories in each column, 0 for numbers.
+    cannot read those: in every column, or with ``fills_as_needed`` only in those where the model
+    would have no answer. ``categories`` has the number of categories in each column, 0 for numbers.
     ``classes`` are the indexes of the model's classes in the order of the answer, and
     ``has_classes`` says that the file names them. ``missing_texts`` has what an ONNX model reads
     for a missing text, by input.
@@ -68,6 +69,7 @@ class Expected:
     columns: int
     answer: Answer = PROBABILITY
     fill: tuple[float, ...] | None = None
+    fills_as_needed: bool = False
     categories: Sequence[int] = ()
     classes: Sequence[int] = ()
     has_classes: bool = False
@@ -206,9 +208,11 @@ def _write_onnx(path: Path, file: Path, expected: Expected) -> None:
 
     answer = expected.answer
     content = with_scores_last(_checked_onnx(path, file.parent, expected), answer)
-    if expected.fill is not None:
-        content = with_fill(content, expected.fill)
     file.write_bytes(content)
+    fill = _needed_fill(path, file.parent, expected) if expected.fills_as_needed else expected.fill
+    if fill is not None and not np.isnan(fill).all():
+        content = with_fill(content, fill)
+        file.write_bytes(content)
     row = np.zeros((1, expected.columns), np.float32)
     width = _scores(open_runtime("onnx", file.parent, _ALL_SCORES), row).size
     # The runtime reads the last of several scores: that of the positive class of two.
@@ -217,6 +221,18 @@ def _write_onnx(path: Path, file: Path, expected: Expected) -> None:
         raise _wrong_width(width, answer)
     if expected.classes:
         file.write_bytes(with_classes(content, expected.classes, width))
+
+
+def _needed_fill(path: Path, folder: Path, expected: Expected) -> tuple[float, ...]:
+    """The fill for the inputs without which an ONNX model has no answer, and NaN for the others."""
+    from tondo.training.package.onnx_inputs import input_columns
+
+    fill = np.array(expected.fill, np.float32)
+    is_whole = np.array([each.is_whole for each in input_columns(path.read_bytes(), len(fill))])
+    rows = np.tile(fill, (len(fill), 1))
+    np.fill_diagonal(rows, np.where(is_whole, fill, np.nan))
+    scores = _scores(open_runtime("onnx", folder, _ALL_SCORES), rows).reshape(len(rows), -1)
+    return tuple(np.where(is_whole | ~np.isfinite(scores).all(axis=1), fill, np.nan).tolist())
 
 
 def _refuse_unsupported(kind: str, path: Path) -> None:
@@ -244,7 +260,7 @@ def _try(runtime: Runtime, expected: Expected) -> None:
         raise DamagedData(
             "its score for a row with missing values is not a number",
             "Put the medians of the training rows in their place: --fill median"
-            if expected.fill is None
+            if expected.fill is None or expected.fills_as_needed
             else "Import the model that it was converted from, saved with joblib.",
         )
 

@@ -14,6 +14,7 @@ from tondo.training.package.answer import Answer
 from tondo.training.package.onnx_inputs import graph_inputs, require_opset
 
 _ML = "ai.onnx.ml"
+_FILLED = "tondo_filled"
 _LABELS = ("classlabels_strings", "classlabels_int64s", "classlabels_ints")
 _FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
 
@@ -101,13 +102,20 @@ def with_fill(content: bytes, fill: Sequence[float]) -> bytes:
     for node in graph.node:
         for place, name in enumerate(node.input):
             if name == matrix:
-                node.input[place] = "tondo_filled"
+                node.input[place] = _FILLED
     values = {"imputed_value_floats": list(map(float, fill)), "replaced_value_float": float("nan")}
-    imputer = helper.make_node("Imputer", [matrix], ["tondo_filled"], domain=_ML, **values)
+    imputer = helper.make_node("Imputer", [matrix], [_FILLED], domain=_ML, **values)
     graph.node.insert(0, imputer)
     if all(used.domain != _ML for used in model.opset_import):
         model.opset_import.append(helper.make_opsetid(_ML, 1))
     return bytes(model.SerializeToString())
+
+
+def fill_of(content: bytes) -> list[float]:
+    """The values that ``with_fill`` has put into a model; empty if it has not."""
+    first = onnx.load_model_from_string(content).graph.node[0]
+    attributes = first.attribute if list(first.output) == [_FILLED] else ()
+    return [value for attribute in attributes for value in attribute.floats]
 
 
 def _remove_maps(graph: Any) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -85,17 +85,18 @@ def file_model(
     it does not fit the family, and DamagedData if it is damaged.
     """
     kind, answer, rows = KINDS[file.suffix.lower()], dataset.answer, family_rows(dataset)
-    reading = _READERS[kind](file, dataset, rows, options)
+    reading = _READERS[kind](file, dataset, rows)
     columns, classes = reading.columns, classes or reading.classes
     match = match_classes(classes, answer, options.classes)
     if kind == "torch":
         match = _without_reordering(match, answer)
     prepare = compile_table(dataset.plan, columns)
-    fill = _fill(options.fill, prepare(dataset.train.table), reading) if options.fill else None
+    how = options.fill or (MEDIAN if kind == "onnx" else "")
     expected = Expected(
         columns=len(input_names(columns)),
         answer=answer,
-        fill=fill,
+        fill=_fill(how, prepare(dataset.train.table), reading) if how else None,
+        fills_as_needed=how != options.fill,
         categories=category_sizes(columns),
         classes=match.indexes if match else (),
         has_classes=bool(classes),
@@ -105,9 +106,25 @@ def file_model(
     scores = _scores(model, answer, prepare(dataset.validate.table))
     remarks = [*reading.remarks, confirm_match(match, answer, scores, dataset.validate.label)]
     if kind == "onnx":
-        remarks.append(_check_onnx_precision(file, dataset, columns, expected))
+        from tondo.training.package.onnx_models import fill_of
+
+        fill = fill_of(model.content) or [np.nan] * expected.columns
+        needed = np.array(input_names(columns))[~np.isnan(fill)].tolist()
+        remarks.append(median_remark("it", needed) if expected.fills_as_needed else "")
+        remarks.append(
+            _check_onnx_precision(file, dataset, columns, replace(expected, fill=(*fill,)))
+        )
     remark = "; ".join(filter(None, remarks))
     return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns, remark=remark)
+
+
+def median_remark(model: str, needed: Collection[str]) -> str:
+    """Says in which columns medians replace missing numbers; "" if in none."""
+    remark = (
+        f"{model} has no answer without {', '.join(needed)}: where a number is missing, the median "
+        "of the training rows takes its place"
+    )
+    return remark if needed else ""
 
 
 def _without_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch | None:
@@ -163,7 +180,7 @@ def _check_levels(levels: Sequence[float], answer: Answer) -> None:
         )
 
 
-def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows, _: ImportOptions) -> _Reading:
+def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     learner, inputs = read_booster(file)["learner"], _by_input(dataset.columns)
     _check_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
     _check_levels(xgboost_files.quantile_levels(learner), dataset.answer)
@@ -177,7 +194,7 @@ def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows, _: ImportOptio
     return _Reading(_typed(dataset.columns, categories, rows), remarks=remarks)
 
 
-def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows, _: ImportOptions) -> _Reading:
+def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     text = file.read_text("utf-8")
     _check_count(len(lightgbm_files.field(text, "feature_names")), dataset.columns)
     _check_levels(lightgbm_files.quantile_levels(text), dataset.answer)
@@ -227,7 +244,7 @@ def _too_precise(names: Sequence[str]) -> BadInput:
     )
 
 
-def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows, options: ImportOptions) -> _Reading:
+def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     from tondo.training.package.onnx_inputs import input_columns
     from tondo.training.package.onnx_models import class_labels
 
@@ -235,12 +252,6 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows, options: ImportOp
     inputs = input_columns(content, len(family))
     _check_count(len(inputs), dataset.columns)
     whole = [index for index, each in enumerate(inputs) if each.is_whole]
-    if whole and not options.fill:
-        raise BadInput(
-            f"the model reads {listed(inputs[index].name for index in whole)} as integers or "
-            "bools, which cannot be missing",
-            "Say what it reads in place of missing values: --fill median",
-        )
     columns, missing, remarks = {}, {}, []
     for each, column in zip(inputs, family, strict=True):
         if each.texts is None:
@@ -268,8 +279,7 @@ def _check_onnx_precision(
     content = file.read_bytes()
     inputs = input_columns(content, expected.columns)
     exact = _exact_matrix(columns, FamilyRows(dataset.plan, dataset.validate.table))
-    if expected.fill is not None:
-        exact = np.where(np.isnan(exact), np.array(expected.fill, np.float32), exact)
+    exact = np.where(np.isnan(exact), np.array(expected.fill, np.float32), exact)
     with np.errstate(over="ignore"):
         rounded = exact.astype(np.float32).astype(np.float64)
     is_changed = ((rounded != exact) & ~np.isnan(exact)).any(axis=0)
@@ -284,7 +294,7 @@ def _check_onnx_precision(
     return _rounding_remark(differs.reshape(len(exact), -1).any(axis=1), names)
 
 
-def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows, _: ImportOptions) -> _Reading:
+def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     return _Reading(dataset.columns)
 
 
@@ -303,7 +313,7 @@ def _fill(fill: str, rows: Matrix, reading: _Reading) -> tuple[float, ...]:
         values = [float(np.median(each)) if each.size else 0.0 for each in known]
     else:
         try:
-            values = [float(fill)] * rows.shape[1]
+            values = np.asarray_chkfinite([float(fill)] * rows.shape[1]).tolist()
         except ValueError:
             what = f"--fill={fill} is neither a number nor median"
             raise BadInput(what, "Write --fill median, or --fill 0.") from None

@@ -33,6 +33,7 @@ from tondo.training.trainers.estimators.graph import NotConvertible, converted, 
 from tondo.training.trainers.estimators.probes import ProbedColumn
 from tondo.training.trainers.estimators.readers import Reader, input_names_of, readers_of
 from tondo.training.trainers.estimators.reference import NoAnswer, Reference, check_equal
+from tondo.training.trainers.given import median_remark
 from tondo.training.trainers.own_code import packed_code
 from tondo.training.trainers.port import FittedModel
 
@@ -126,21 +127,13 @@ def model_of(
         for part in ("train", "test"):
             _answers(reference, dataset, part)
         fitted = _with_sklearn(reference, dataset, why)
-    remarks = (fitted.remark, _remark(type(estimator).__name__, needed))
+    remarks = (fitted.remark, median_remark(type(estimator).__name__, needed))
     return replace(
         fitted,
         framework_version=f"scikit-learn {sklearn.__version__}",
         expected=expected,
         remark="; ".join(filter(None, remarks)),
     )
-
-
-def _remark(kind: str, needed: Collection[str]) -> str:
-    remark = (
-        f"{kind} has no answer without {', '.join(needed)}: where a number is missing, the median "
-        "of the training rows takes its place"
-    )
-    return remark if needed else ""
 
 
 def _has_names(estimator: Any) -> bool:

@@ -14,7 +14,7 @@ from tondo.training.package import lightgbm_files, xgboost_files
 from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
 from tondo.training.package.structure.ubjson import read_ubjson
-from tondo.training.trainers.estimators.readers import Reader
+from tondo.training.trainers.estimators.readers import Reader, readers_behind_code
 
 Form = dict[str, Any]
 """The type of a column, as ``typed`` in ``own_code.estimator`` reads it."""
@@ -216,7 +216,8 @@ def _plain(
     if dtype == TEXT and readers and all(map(_reads_numbers, readers)):
         return as_numbers(column, rows), None
     if dtype == TEXT:
-        return column, {"dtype": "object", "none": True} if _imputes_none(readers) else None
+        is_none = _imputes_none(readers) or _knows_none_behind_code(column, readers, rows)
+        return column, {"dtype": "object", "none": True} if is_none else None
     if dtype not in NUMERIC or not any(reader.runs_user_code for reader in readers):
         return column, None
     # pandas reads integers and bools as such unless some are missing.
@@ -233,6 +234,16 @@ def _reads_numbers(reader: Reader) -> bool:
         return bool(step.statistics_.dtype != object)
     reads_words = hasattr(step, "build_analyzer") or type(step).__name__ == "FeatureHasher"
     return not (reader.runs_user_code or reads_words)
+
+
+def _knows_none_behind_code(
+    column: MatrixColumn, readers: Sequence[Reader], rows: FamilyRows
+) -> bool:
+    """Whether None, or its text, got through the user's own code to a later step in training."""
+    behind = [reader for reader in readers_behind_code(readers) if column.name in reader.names]
+    texts = {str(each) for each in encoder_categories(behind).get(column.name, ())}
+    is_category = "None" in texts and "nan" not in texts and "None" not in rows.distinct(column)
+    return is_category or _imputes_none(behind)
 
 
 def _imputes_none(readers: Sequence[Reader]) -> bool:

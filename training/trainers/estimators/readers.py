@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 import numpy as np
@@ -19,6 +19,8 @@ class Reader:
 
     step: Any
     names: Names
+    later_steps: Sequence[Any] = ()
+    """If it runs the user's code, the steps that follow it in its pipeline."""
 
     @property
     def library(self) -> str:
@@ -70,6 +72,23 @@ def readers_of(estimator: Any, names: Names) -> list[Reader]:
     return readers
 
 
+def readers_behind_code(readers: Sequence[Reader]) -> list[Reader]:
+    """The parts that get columns from the user's own code, which may have changed their values.
+
+    Such code is taken to keep the names of columns, or else their order.
+    """
+    behind: list[Reader] = []
+    for reader in readers:
+        names: Names = reader.names
+        if reader.later_steps:
+            first = reader.later_steps[0]
+            if theirs := input_names_of(first):
+                names = [name if name in reader.names else None for name in theirs]
+            if getattr(first, "n_features_in_", len(names)) == len(names):
+                _visit_steps(reader.later_steps, names, behind)
+    return [*behind, *readers_behind_code(behind)] if behind else []
+
+
 def _visit(step: Any, names: Names, readers: list[Reader]) -> Names:
     """Collects the readers in a step, and returns its outputs if it passes inputs on."""
     if not any(names) or _is(step, "drop"):
@@ -77,9 +96,7 @@ def _visit(step: Any, names: Names, readers: list[Reader]) -> Names:
     if step is None or _is(step, "passthrough"):
         return names
     if steps := _steps(step):
-        for each in steps:
-            names = _visit(each, names, readers)
-        return names
+        return _visit_steps(steps, names, readers)
     if hasattr(step, "transformers_"):
         return [*_visit_columns(step, names, readers)]
     readers.append(Reader(step, names))
@@ -91,6 +108,14 @@ def _visit(step: Any, names: Names, readers: list[Reader]) -> Names:
         is_kept = step.keep_empty_features or all(value == value for value in values)
         return names if is_kept else []
     return names if kind == "FunctionTransformer" and step.func is None else []
+
+
+def _visit_steps(steps: Sequence[Any], names: Names, readers: list[Reader]) -> Names:
+    for index, step in enumerate(steps):
+        names = _visit(step, names, readers)
+        if readers and readers[-1].step is step and readers[-1].runs_user_code:
+            readers[-1] = replace(readers[-1], later_steps=steps[index + 1 :])
+    return names
 
 
 def _visit_columns(columns: Any, names: Names, readers: list[Reader]) -> Iterator[str | None]:
