@@ -23,6 +23,7 @@ from tondo.app.operations.permissions import without_names
 from tondo.app.operations.subjects import SUBJECTS
 from tondo.app.platform.change_record import is_recorded
 from tondo.app.platform.changes import REFUSED, outcome_of, reason_for
+from tondo.features.boundary import WrappedError
 from tondo.serving.errors import TooLarge, Unauthorized, WrongMethod
 from tondo.serving.refusals import Refusal
 from tondo.serving.web.problem import PROBLEM_JSON, headers_of, message_of, problem_of, status_of
@@ -34,6 +35,8 @@ _log = logging.getLogger("tondo.api")
 def refused(request: Request, error: Exception) -> Response:
     """The answer to a failed request: problem details."""
     request_id = request.headers.get("x-request-id", "")[:128] or uuid4().hex
+    if isinstance(error, WrappedError) and isinstance(error.__cause__, Exception):
+        error = error.__cause__  # its details belong in the log, not in the answer
     shown = _told(request, error)
     _record(request, error, shown)
     if not isinstance(shown, TondoError):
