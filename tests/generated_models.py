@@ -313,7 +313,10 @@ class _Maker:
         if kind == "categories":
             self.use_categories()
             first = make_column_transformer(("passthrough", self.named(self.columns[::-1])))
-            steps = [first.set_output(transform="pandas"), self.final_step("lightgbm")]
+            last = self.final_step("lightgbm")
+            if not self.meanings and self.choose("xgboost", "lightgbm") == "xgboost":
+                last = xgboost.XGBRegressor(n_estimators=4, n_jobs=1, enable_categorical=True)
+            steps = [first.set_output(transform="pandas"), last]
         else:
             if self.choose("None", "NaN") == "None":
                 self.dtypes |= {name: "None" for name in self.texts if name in ("city", "town")}

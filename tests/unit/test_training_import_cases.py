@@ -168,6 +168,29 @@ def test_a_pickle_that_cannot_answer_is_refused_with_the_reason(
     assert words in refusal(case_of(model, tmp_path / "m.joblib", fields))
 
 
+def with_batch_mean(rows: pd.DataFrame) -> pd.DataFrame:
+    """Subtracts the mean of whatever rows it gets."""
+    return rows - rows.mean()
+
+
+def test_a_pipeline_whose_answers_depend_on_the_batch_is_refused(tmp_path: Path) -> None:
+    """Its evaluation would say nothing about requests."""
+    model = make_pipeline(FunctionTransformer(with_batch_mean), LogisticRegression())
+    case = case_of(model.fit(OWN[["items"]], LATE), tmp_path / "m.joblib", ["items"])
+    assert "depends on the other rows" in refusal(case)
+
+
+def test_a_pipeline_fitted_on_an_array_of_objects_gets_texts(tmp_path: Path) -> None:
+    """Its columns have no names, so they are the family's in their order."""
+    fields = ["zone", "items"]
+    parts = make_column_transformer((ONE_HOT, [0]), (StandardScaler(), [1]))
+    model = make_pipeline(parts, LogisticRegression()).fit(OWN[fields].to_numpy(), LATE)
+    case = case_of(model, tmp_path / "m.joblib", fields)
+    fitted = pickled.unpickled_model(case.file, *prepared(case, tmp_path)[1:])
+    rows = FAMILY[fields][150:250].to_numpy()
+    assert fitted.expected == pytest.approx(model.predict_proba(rows)[:, 1])
+
+
 class Calls:
     """A pickle that calls a function when it is loaded."""
 

@@ -21,6 +21,7 @@ from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import OTHER, category_codes, input_names
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code import estimator as served
+from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.package.reasons import reason
 from tondo.training.trainers.estimators.forms import (
     Form,
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
 
 _MEMORY, _TIME_LIMIT = 4_000_000_000, 30 * SECOND
 _MOST_TEXTS = 10_000
+_SINGLE_ROWS = 4
 _HINT = "If inputs have missing values, replace them first: make_pipeline(SimpleImputer(), …)."
 
 
@@ -50,7 +52,8 @@ class Usage:
     """How to call a fitted estimator.
 
     It reads a data frame if it ``is_named``, whose columns have these ``forms``, and otherwise a
-    matrix of ``dtype``. ``classes`` are the indexes of the probabilities that the family returns,
+    matrix of ``dtype``. With the dtype "object", it reads the frame as an array.
+    ``classes`` are the indexes of the probabilities that the family returns,
     None for other answers. ``readers`` are its parts that get the columns.
     """
 
@@ -126,6 +129,7 @@ def model_of(
     else:
         for part in ("train", "test"):
             _answers(reference, dataset, part)
+        _check_single_rows(reference, dataset, expected)
         fitted = _with_sklearn(reference, dataset, why)
     remarks = (fitted.remark, median_remark(type(estimator).__name__, needed))
     return replace(
@@ -191,6 +195,23 @@ def _answers(reference: Reference, dataset: Dataset, part: str) -> Floats:
             "Check that its steps can handle the range of each column, and missing values.",
         )
     return scores
+
+
+def _check_single_rows(reference: Reference, dataset: Dataset, expected: Floats) -> None:
+    """Raises BadInput if a row alone, as in a request, gets another answer than among others."""
+    rows = dataset.frame("validate")
+    with_gaps = np.flatnonzero(rows.isna().any(axis=1))[:_SINGLE_ROWS]
+    for row in {*range(min(_SINGLE_ROWS, len(rows))), *with_gaps.tolist()}:
+        with suppress(NoAnswer):
+            alone = reference.answers(rows.iloc[[row]].reset_index(drop=True))
+            if difference(expected[row : row + 1], alone) <= FLOAT32_TOLERANCE:
+                continue
+        raise BadInput(
+            f"the answer of {type(reference.estimator).__name__} for a row depends on the other "
+            "rows that it gets, so a request would not get the same answer as a batch",
+            "Replace steps like get_dummies, cat.codes or fillna(mean) by fitted ones: "
+            "OneHotEncoder, OrdinalEncoder, SimpleImputer.",
+        )
 
 
 def _probed(dataset: Dataset, usage: Usage, needed: Collection[str]) -> dict[str, ProbedColumn]:

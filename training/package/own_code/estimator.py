@@ -32,15 +32,17 @@ def answers(estimator: Any, about: Mapping[str, Any], rows: Any) -> Any:
     """What an estimator answers for a data frame of floats and texts.
 
     In ``about``, ``codes`` describes the matrix of an estimator without names, and ``dtype`` is its
-    type. ``forms`` has the types of named columns. ``classes`` are the indexes of the
-    probabilities to return, None for other answers.
+    type, or "object" for an array of the frame's values. ``forms`` has the types of named columns.
+    ``classes`` are the indexes of the probabilities to return, None for other answers.
     """
     if about["codes"] is not None:
         return _scores(estimator, about, _matrix(rows, about))
+    is_array = about.get("dtype") == "object"
     whole = [name for name, form in about["forms"].items() if form["dtype"] in _WHOLE]
     gaps = rows[whole].isna().to_numpy() if whole else None
     if gaps is None or (gaps == gaps[:1]).all():
-        return _scores(estimator, about, typed(rows, about["forms"]))
+        rows = typed(rows, about["forms"])
+        return _scores(estimator, about, rows.to_numpy(object) if is_array else rows)
     # A gap turns a column of integers into floats, which must not affect the other rows.
     groups = np.unique(gaps, axis=0, return_inverse=True)[1].ravel()
     parts = [answers(estimator, about, rows[groups == group]) for group in np.unique(groups)]

@@ -19,7 +19,12 @@ from tondo.training.package.file_columns import has_names, match_columns
 from tondo.training.package.fitted_types import as_numbers
 from tondo.training.package.intake import KINDS, Expected, GivenModel, tried
 from tondo.training.package.own_code.values import kinds_of
-from tondo.training.trainers.estimators.forms import forms_of, lightgbm_text, xgboost_booster
+from tondo.training.trainers.estimators.forms import (
+    encoder_categories,
+    forms_of,
+    lightgbm_text,
+    xgboost_booster,
+)
 from tondo.training.trainers.estimators.readers import (
     Reader,
     input_names_of,
@@ -40,13 +45,17 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     names = input_names_of(estimator)
     names = names if has_names(names, dataset.inputs) else []
     used = used_names(estimator, names) if names else []
+    is_array = not names and _reads_texts_by_position(estimator, dataset)
+    if is_array:
+        names = used = [column.name for column in dataset.columns]
     dataset = reading(dataset, used, _input_count(estimator))
     if is_booster and library == "xgboost":  # it reads no data frames, and has nothing but its file
         return _native(estimator, library, dataset, options, ())
     classes = _classes(estimator, dataset, is_booster=is_booster)
     match = match_classes(classes, dataset.answer, options.classes)
     readers = readers_of(estimator, names or [column.name for column in dataset.inputs])
-    usage = Usage(bool(names), match.indexes if match else None, readers, dtype="float64")
+    dtype = "object" if is_array else "float64"
+    usage = Usage(bool(names), match.indexes if match else None, readers, dtype=dtype)
     native = partial(_native, estimator, library, dataset, options, classes)
     remarks: list[str] = []
     if names:
@@ -93,6 +102,14 @@ def _numbers(dataset: Dataset, count: int | None) -> Dataset:
 def _with_columns(dataset: Dataset, columns: Sequence[MatrixColumn]) -> Dataset:
     prepare = compile_table(dataset.plan, columns)
     return dataset.reading(columns, lambda part: prepare(part.table))
+
+
+def _reads_texts_by_position(estimator: Any, dataset: Dataset) -> bool:
+    """Whether it was fitted on an array of objects, with as many columns as the family has."""
+    names = [column.name for column in dataset.columns]
+    categories = encoder_categories(readers_of(estimator, names)).values()
+    has_texts = any(isinstance(each, str) for values in categories for each in values)
+    return has_texts and _input_count(estimator) == len(names)
 
 
 def _input_count(estimator: Any) -> int | None:
