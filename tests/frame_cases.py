@@ -260,7 +260,7 @@ class Case:
     """Rows in some form, and what a result must say of them.
 
     ``extras`` has the expected values of columns that no feature reads. If ``flaw`` names a column,
-    the rows must be refused with that name. ``index`` is that of a pandas frame.
+    the rows must be refused with that name.
     """
 
     rows: Any = None
@@ -268,7 +268,6 @@ class Case:
     options: dict[str, str] = field(default_factory=dict)
     extras: dict[str, Values] = field(default_factory=dict)
     flaw: str = ""
-    index: Any = None
 
 
 def make_case(random: Random, rows: Sequence[Row], types: Mapping[str, str]) -> Case:
@@ -356,7 +355,6 @@ def _pandas_frame(random: Random, case: Case, columns: dict[Any, Any]) -> Any:
     kind = random.choice(list(indexes))
     indexed = indexes[kind]()
     case.about.append(f"index: {kind} {indexed.index.names}")
-    case.index = None if kind.startswith("key") else indexed.index
     if count and not case.flaw and random.random() < 0.03:
         case.flaw = str(indexed.columns[0])
         case.about.append("a column twice")

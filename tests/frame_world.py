@@ -194,7 +194,7 @@ def _check_columns(table: pa.Table, expected: Sequence[Row], names: Iterable[str
 
 
 def _check_carried(table: pa.Table, case: Case, kept: Sequence[int]) -> None:
-    """Checks the columns that no feature reads, and the index, in the rows that were ``kept``."""
+    """Checks the columns that no feature reads, in the rows that were ``kept``."""
     frame = table.to_pandas()
     for name, values in case.extras.items():
         is_pandas_type = getattr(table[name].type, "extension_name", "").startswith("pandas")
@@ -202,8 +202,6 @@ def _check_carried(table: pa.Table, case: Case, kept: Sequence[int]) -> None:
         if is_pandas_type:
             actual = [None if a is None else b for a, b in zip(actual, frame[name], strict=True)]
         _equal(name, actual, [values[place] for place in kept])
-    if case.index is not None:
-        _equal("the index", frame.index.tolist(), case.index[list(kept)].tolist())
 
 
 def join(world: World, random: Random) -> Call:

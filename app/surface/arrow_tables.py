@@ -87,7 +87,7 @@ def with_added_columns(
 ) -> pa.Table:
     """Has ``write`` add columns to the rows in the Arrow file ``out``, and returns the result.
 
-    Rows in memory keep the types of their own columns, and their pandas index.
+    Rows in memory keep the types of their own columns.
     """
     if rows is None or paths_of(rows):
         write(rows, out)

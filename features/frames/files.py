@@ -82,8 +82,7 @@ def with_row_numbers(frame: Frame) -> Frame:
 def restored(frame: Frame, result: pa.Table) -> pa.Table:
     """A result that begins with the frame's stored columns, with these as the caller gave them.
 
-    Columns that were converted for features, such as times from text, stay converted. The levels of
-    a pandas index follow the frame's columns, and ``to_pandas`` makes them the index again.
+    Columns that were converted for features, such as times from text, stay converted.
     """
     if not frame.columns:
         return result
@@ -98,15 +97,13 @@ def restored(frame: Frame, result: pa.Table) -> pa.Table:
             columns.append(FrameColumn(name, values, values))
         elif name != _ROW:
             columns.append(_rows_of(replace(column, name=name), positions))
-    index = () if frame.has_default_index and result.num_rows == frame.rows else frame.index
-    columns += [_rows_of(level, positions) for level in index]
     for column in columns:
         if column.is_text_copy:
             _log.warning("Arrow has no type for the values of %r: they are text now", column.name)
     return pa.Table.from_arrays(
         [*(column.values for column in columns), *result.columns[len(sent) :]],
         names=[*(column.name for column in columns), *result.column_names[len(sent) :]],
-        metadata=_pandas_metadata(columns, [level.name for level in index]),
+        metadata=_pandas_metadata(columns),
     )
 
 
@@ -121,21 +118,18 @@ def _rows_of(column: FrameColumn, positions: pa.ChunkedArray | None) -> FrameCol
     return column if positions is None else replace(column, values=column.values.take(positions))
 
 
-def _pandas_metadata(columns: list[FrameColumn], index: list[str]) -> dict[bytes, bytes] | None:
-    """Tells ``to_pandas`` the index and the nullable dtypes, in the format that pandas documents.
-
-    Levels have no names, because a named one is a column too, and pandas would find it ambiguous.
-    """
+def _pandas_metadata(columns: list[FrameColumn]) -> dict[bytes, bytes] | None:
+    """Tells ``to_pandas`` the nullable dtypes, in the format that pandas documents."""
     described = [
         {
-            "name": None if column.name in index else column.name,
+            "name": column.name,
             "field_name": column.name,
             "pandas_type": "object",
             "numpy_type": column.pandas_type or "object",
             "metadata": None,
         }
         for column in columns
-        if column.pandas_type not in ("", "str") or column.name in index
+        if column.pandas_type not in ("", "str")
     ]
-    about = {"index_columns": index, "column_indexes": [], "columns": described}
+    about = {"index_columns": [], "column_indexes": [], "columns": described}
     return {b"pandas": orjson.dumps(about)} if described else None

@@ -22,16 +22,10 @@ _ROW_FORM = "Write each row as {'column': value}."
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """Rows in memory, by column.
-
-    ``index`` has the levels of a pandas index, and its named levels are among the ``columns`` as
-    well. ``has_default_index`` says that the index only counts the rows from 0.
-    """
+    """Rows in memory, by column. The named levels of a pandas index count as columns."""
 
     columns: Sequence[FrameColumn]
     rows: int
-    index: Sequence[FrameColumn] = ()
-    has_default_index: bool = True
 
 
 def read_frame(rows: Any) -> Frame:
@@ -160,11 +154,7 @@ def _of_pandas(frame: Any) -> Frame:
     for label, values in zip(index.names, levels, strict=True):
         if label is not None and _name_of(label) not in (_name_of(name) for name, _ in columns):
             columns.append((label, values))
-    result = _of_columns(columns, len(frame))
-    count = frame.iloc[:, :0].reset_index(drop=True).index
-    is_default = not len(index) or (index.dtype.kind in "iu" and index.equals(count))
-    kept = [read_column(f"__index_level_{n}__", values) for n, values in enumerate(levels)]
-    return dataclasses.replace(result, index=kept, has_default_index=is_default)
+    return _of_columns(columns, len(frame))
 
 
 def _is_pandas_row(series: Any) -> bool:

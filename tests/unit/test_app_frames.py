@@ -51,10 +51,12 @@ def test_no_rows_give_an_empty_table(store: tondo.Store) -> None:
 
 
 def test_features_line_up_with_a_filtered_frame(store: tondo.Store) -> None:
-    """pandas assigns by index, so a result that counted from 0 would swap these rows."""
+    """Rows keep their order, and the index adds no column."""
     rows = pd.DataFrame({"shop": [1, 2], "event_time": LATER}, index=[1, 0])
     rows["id"] = pd.array([2**60 + 1, None], "Int64")
-    joined = store.join(rows, "by_shop:n").to_pandas()
+    table = store.join(rows, "by_shop:n")
+    assert table.column_names == ["shop", "event_time", "id", "by_shop__n"]
+    joined = table.to_pandas().set_axis(rows.index)
     assert rows.assign(n=joined["by_shop__n"])["n"].tolist() == [2, 0]
     assert joined["id"].equals(rows["id"])
 
@@ -64,7 +66,6 @@ def test_a_key_in_the_index_stays_a_column(store: tondo.Store) -> None:
     rows = pd.DataFrame({"event_time": LATER}, index=pd.RangeIndex(1, 3, name="shop"))
     joined = store.join(rows, "by_shop:n").to_pandas()
     assert joined.groupby("shop")["by_shop__n"].sum().to_dict() == {1: 2, 2: 0}
-    assert joined.index.tolist() == [1, 2]
 
 
 @pytest.mark.parametrize("key", [np.float32(2**24 + 1), np.float64(2**53 + 1), 1.5])

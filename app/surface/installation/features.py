@@ -128,7 +128,7 @@ class Features(Calls):
         entity keys). ``as_of`` reads the lake as it was at that time. The other options say how the
         rows are written, such as ``times="Europe/Berlin"``.
 
-        Other columns are returned as they were given, and ``to_pandas()`` restores a pandas index.
+        Rows keep their order and their other columns. An unnamed pandas index is dropped.
         """
         from tondo.app.surface.arrow_tables import with_added_columns
 
