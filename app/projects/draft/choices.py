@@ -66,7 +66,8 @@ class Choices:
         """The tables that the project reads, by name, each with its event time or ""."""
         sources = {self.main.name: (self.main, self.time)}
         for view in self.views:
-            if view.table.name not in sources or view.time:
+            table, time = sources.get(view.table.name, (view.table, ""))
+            if not time or len(view.table.columns) > len(table.columns):
                 sources[view.table.name] = view.table, view.time
         return sources
 
@@ -119,7 +120,7 @@ def choose(
     if ahead:
         own = [series]
     else:
-        columns, facts = drop_determining(main, columns, ids, related, screening)
+        columns, facts = drop_determining(main, time, columns, ids, related, screening)
         own = _entities(main, columns, ids, subject) if time else []
     quantities = [n for n in columns if n not in ids and is_number(main.columns[n])]
     if ahead and outcome.answer == "value":  # the past of the outcome itself
@@ -128,7 +129,10 @@ def choose(
     by = _split(main, outcome, time, subject, screening)
     keys = {column for view in (*histories, *facts) for column in view.columns}
     described = {column for view in facts for column in view.columns}
-    inputs = [] if ahead else [*_inputs(main, columns, ids, by, keys, described, screening)]
+    if ahead:  # of the row itself, only what the user says is planned that early
+        inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
+    else:
+        inputs = [*_inputs(main, columns, ids, by, keys, described, screening)]
     for column in inputs:
         if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
             screening.note(
@@ -246,7 +250,7 @@ def _nothing_to_learn(
 def _with_prepared(choices: Choices, changes: Mapping[str, Sequence[str]]) -> Choices:
     """Records which of the project's tables differ from their files."""
     sources = choices.sources()
-    prepared = {name: changes[name] for name in sources if name in changes}
+    prepared = {name: [*dict.fromkeys(changes[name])] for name in sources if name in changes}
     for name in prepared:
         if not sources[name][0].is_complete:
             raise BadInput(

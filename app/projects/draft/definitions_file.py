@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from tondo.app.projects.draft.calendar_features import calendar_features
 from tondo.app.projects.draft.choices import Choices
-from tondo.app.projects.draft.key_names import subject
+from tondo.app.projects.draft.key_names import row_name, subject
 from tondo.app.projects.draft.measures import is_unique
 from tondo.app.projects.draft.preparing import unused_name
 from tondo.app.projects.draft.reading_options import reading_options
@@ -124,7 +124,7 @@ class DefinitionsFile:
 
 def _topic(keys: Sequence[str], table: Table) -> str:
     """What keys identify, such as ``customer`` for ``customer_id`` or for ``customers.id``."""
-    return "_".join(word(subject(key) or table.name.removesuffix("s") or key) for key in keys)
+    return "_".join(word(subject(key) or row_name(table.name)) for key in keys)
 
 
 def count_name(history: History) -> str:

@@ -107,3 +107,14 @@ def _revealing(table: Table, start: Column, end: Column) -> list[str]:
         if is_flag or follows_end or correlation(values, lengths) > 0.99:
             names.append(name)
     return names
+
+
+def latest_flags(table: Table, keys: Sequence[str], time: str) -> list[str]:
+    """The columns such as ``is_current`` that mark the newest row of each key."""
+    flags = [c for c in table.columns.values() if c.distinct == 2 and c.name not in keys]
+    if not flags:
+        return []
+    codes = key_codes(table, keys)
+    order = np.lexsort((numbers(table.columns[time]), codes))
+    is_newest = (np.diff(codes[order], append=-2) != 0).astype(np.float64)
+    return [c.name for c in flags if abs(correlation(numbers(c)[order], is_newest)) > 0.95]

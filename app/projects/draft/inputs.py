@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+import pyarrow as pa
+
 from tondo.app.projects.draft.event_times import later_share
 from tondo.app.projects.draft.ids import is_row_id
 from tondo.app.projects.draft.leaks import GroupOutcomes, comes_with
-from tondo.app.projects.draft.measures import is_unique, take
+from tondo.app.projects.draft.measures import is_unique, numbers, take
 from tondo.app.projects.draft.related import Related
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.tables import Column, Table
@@ -83,7 +85,12 @@ def _useless(table: Table, column: Column, time: str) -> str:
 
 
 def drop_determining(
-    table: Table, names: Sequence[str], ids: Collection[str], related: Related, screening: Screening
+    table: Table,
+    time: str,
+    names: Sequence[str],
+    ids: Collection[str],
+    related: Related,
+    screening: Screening,
 ) -> tuple[list[str], list[Facts]]:
     """The columns and the facts without those from which the outcome can be computed together."""
     evidence = screening.evidence
@@ -97,14 +104,18 @@ def drop_determining(
         places[label], columns[label], owners[label] = (index, name), column, facts.table.name
         if not is_unique(table, facts.columns):  # such as a list price, which many rows share
             trusted.add(label)
+    moments = numbers(take(table.columns[time], evidence.rows)) if time else 0.0
+    for label, column in columns.items():
+        if column.dtype == "time":  # the model reads its age
+            ages = pa.array(moments - numbers(column), from_pandas=True)
+            columns[label] = Column(column.name, "float", ages)
     dropped = set()
     while members := evidence.determining(columns):
         shown = [screening.label(owners[each], places[each][1]) for each in members]
         together = " and ".join(dict.fromkeys(shown))
         verb = "together determine" if len(set(shown)) > 1 else "determines"
         why = f"{together} {verb} {evidence.outcome.column.name}"
-        doubtful = {m: columns[m] for m in members if not screening.keeps(owners[m], places[m][1])}
-        suspects = evidence.implicated(doubtful, trusted) if doubtful else []
+        suspects = evidence.implicated({each: columns[each] for each in members}, trusted)
         leaks = [m for m in suspects if screening.suspect(owners[m], places[m][1], why)]
         if not leaks:
             screening.note(f"Check: {why}, so the score will be close to perfect.")

@@ -5,14 +5,16 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-_IDS = ("uuid", "guid", "id", "key", "sku", "fk", "pk")
+_IDS = ("uuid", "guid", "id", "key", "fk", "pk")
 _NUMBERS = ("number", "code", "num", "no", "nr", "nbr", "ref")
 """Endings of keys that quantities have, too, as in ``floor_number``."""
 _NOT_AN_ID = re.compile(
     r"(paid|valid|humid|liquid|fluid|solid|covid|acid|hybrid|lipid|rapid|oid|turbid|pyramid|squid"
     r"|morbid|[dtmn][ou][nrc]key|whiskey|^(grid|bid|mid|kid|aid|raid|lid|said|laid))$"
 )
-_CODES = frozenset({"zip", "zipcode", "postcode", "ean", "isbn", "upc", "mrn", "ssn", "phone"})
+_CODES = frozenset(
+    {"sku", "zip", "zipcode", "postcode", "ean", "isbn", "upc", "mrn", "ssn", "phone"}
+)
 _PEOPLE = frozenset(
     {
         "account", "applicant", "athlete", "author", "borrower", "buyer", "client", "customer",
@@ -40,6 +42,12 @@ def singular(word: str) -> str:
     return re.sub(r"(?<=..)(s|x|ch|sh)es?$|(?<=..[^su])s$", r"\1", word)
 
 
+def row_name(table: str) -> str:
+    """What one row of a table is called, such as ``company`` for ``companies``."""
+    name = re.sub(r"(?<=..)ies$", "y", _IRREGULAR.get(table, table))
+    return re.sub(r"(?<=..)(ss|x|ch|sh)es$|(?<=..[^su])s$", r"\1", name)
+
+
 @lru_cache(maxsize=4096)
 def _split(name: str) -> tuple[tuple[str, ...], str]:
     """The words of a name without the part that marks a key, and that part."""
@@ -47,6 +55,8 @@ def _split(name: str) -> tuple[tuple[str, ...], str]:
     if len(words) > 1 and words[-1].isdecimal():  # player_id_2
         rest, mark = _split("_".join(words[:-1]))
         return (*rest, words[-1]), mark
+    if len(words) > 1 and len(words[0]) == 1 and all(_split("_".join(words[1:]))):  # o_custkey
+        return _split("_".join(words[1:]))
     if words[-1] in (*_IDS, *_NUMBERS):
         return tuple(words[:-1]), words[-1]
     if words[0] in ("id", "fk", "pk"):

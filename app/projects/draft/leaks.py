@@ -153,7 +153,10 @@ class GroupOutcomes:
         self._means = group_means(self._codes, plain)
         unexplained = 1 - group_agreement(self._codes, plain)
         is_usable = is_usable and (self._sizes > 1).sum() >= _FEWEST_GROUPS and unexplained > 1e-6
-        self._noise = unexplained * float(np.nanvar(plain)) if is_usable else 0.0
+        order = np.argsort(self._codes, kind="stable")
+        repeats = np.flatnonzero((np.diff(self._codes[order]) == 0) & known[order][1:])[:1_000]
+        self._pairs = order[repeats], order[repeats + 1]
+        self._noise = unexplained * float(np.nanvar(plain)) if is_usable and len(repeats) else 0.0
 
     @property
     def can_tell(self) -> bool:
@@ -165,8 +168,8 @@ class GroupOutcomes:
         if not (self.can_tell and is_number(column)):
             return False
         values = numbers(column)
-        if group_agreement(self._codes, values) < 0.999:
-            return False
+        if (np.abs(values[self._pairs[0]] - values[self._pairs[1]]) > 0).mean() > 0.05:
+            return False  # it varies within groups
         own = group_means(self._codes, values)
         known = ~np.isnan(own) & (self._sizes > 0)
         if (self._sizes[known] > 1).sum() < _FEWEST_GROUPS:

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
+import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
@@ -27,8 +27,8 @@ _SOME, _MOST, _NEARLY_ALL = 0.05, 0.5, 0.9
 _ENOUGH_VALUES = 10
 """Fewer equal values than this may be a coincidence."""
 _MANY_VALUES = 20
-_SPARSE = 0.2
-"""Integers that fill less of their range than this are not matched by chance."""
+_SPARSE = 4
+"""Integers that are usually this far apart are not matched by chance."""
 _VALUES_TRIED = 200
 
 
@@ -142,9 +142,9 @@ class _Key:
         if len(self.values) < _ENOUGH_VALUES:
             return False
         if self.column.dtype == "str":
-            return not all(text.isdecimal() and len(text) < 5 for text in self.some_texts)
-        ends = pc.min_max(self.values).as_py()
-        return bool(len(self.values) < _SPARSE * (ends["max"] - ends["min"]))
+            short = [text.isdecimal() and len(text) < 5 for text in self.some_texts]
+            return sum(short) < _MOST * len(short)
+        return bool(np.median(np.diff(np.sort(np.asarray(self.values)))) >= _SPARSE)
 
     def share_in(self, other: _Key) -> float:
         """About which share of its distinct values the other column has."""
@@ -196,7 +196,13 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
         for each in sorted(key.stems):
             by_stem.setdefault(each, []).append(key)
     pairs = [pair for alike in by_stem.values() for pair in itertools.combinations(alike, 2)]
-    namesakes = []
+    bare = [key for key in keys if not stem(key.column.name)]
+    namesakes = [
+        (a, b)
+        for a, b in itertools.permutations(bare, 2)
+        if a.column.name == b.column.name and b.is_unique
+        if a.column.distinct < _NEARLY_ALL * a.column.known
+    ]
     for a, b in dict.fromkeys(pairs):
         source, target = sorted((a, b), key=lambda key: (key.is_primary, key.is_unique))
         if a.table is b.table:
@@ -227,12 +233,17 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
 
 
 def _link_by_table_name(source: _Key, target: _Key, stems: frozenset[str], links: Links) -> None:
-    """Links ``country`` with ``countries.name``, and ``home_team_id`` with ``teams.id``."""
+    """Links ``country`` with ``countries.name``, ``home_team_id`` and ``cust_id`` with ids."""
     name = source.column.name
     if source.stems & target.stems or source.stems & table_stems(source.table.name):
         return
     is_exact = bool(source.stems & stems)
-    if not (is_exact or any(has_role(name, each) for each in stems | target.stems)):
+    is_short = len(stem(name)) > 2 and any(each.startswith(stem(name)) for each in stems)
+    if not (
+        is_exact
+        or (is_short and source.is_named)
+        or any(has_role(name, each) for each in stems | target.stems)
+    ):
         return
     if source.overlap(target) < _MOST:
         return
@@ -265,7 +276,7 @@ def _link_by_values(keys: Sequence[_Key], links: Links) -> None:
     """Links columns whose names say nothing, such as ``buyer`` and ``people.id``."""
     referring = {link.source for link in links.certain}
     targets = [key for key in keys if key.is_primary and key.name not in referring]
-    taken = links.columns()
+    taken, connected = links.columns(), {link.tables for link in links.certain}
     possible: list[tuple[float, Link]] = []
     for source, target in itertools.product(keys, targets):
         if source.table is target.table or source.name in referring:
@@ -278,11 +289,15 @@ def _link_by_values(keys: Sequence[_Key], links: Links) -> None:
         share = source.share_in(target)
         if share < (_MOST if is_text else _NEARLY_ALL):
             continue
-        if target.is_distinctive and len(source.values) >= _ENOUGH_VALUES:
+        if target.is_distinctive and source.is_distinctive:
             links.certain.append(link)
         elif source.is_primary and source.is_unique:
             # Row numbers of any two tables overlap, so only those of the same name may be meant.
-            if source.column.name == target.column.name and source.name not in taken:
+            if source.column.name != target.column.name or link.tables in connected:
+                continue
+            if len(source.values) == len(target.values) >= _MANY_VALUES and share == 1:
+                links.certain.append(link)  # one table in two files
+            else:
                 possible.append((share - 1, link))
         elif is_text or source.is_named or target.share_in(source) >= _MOST:
             covered = target.share_in(source)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -14,17 +15,22 @@ from tondo.app.projects.draft.event_times import (
     find_validity,
     is_update_time,
     later_share,
+    latest_flags,
 )
 from tondo.app.projects.draft.ids import is_category
+from tondo.app.projects.draft.key_names import stem, table_stems
 from tondo.app.projects.draft.leaks import GroupOutcomes
 from tondo.app.projects.draft.measures import (
     Ints,
     Mask,
+    correlation,
     count_groups,
+    is_number,
     is_unique,
     key_codes,
     matching_rows,
     numbers,
+    shared_codes,
     take,
 )
 from tondo.app.projects.draft.past import Past
@@ -81,10 +87,16 @@ class Related:
 
     def _add(self, table: Table, join: Join) -> None:
         time = time_of_events(table)
-        if is_unique(table, join.other_columns):
-            self._add_row(table, join, time)
-        elif validity := find_validity(table, join.other_columns):
+        if validity := find_validity(table, join.other_columns):
             self._add_versions(table, join, validity)
+        elif is_unique(table, join.other_columns):
+            self._add_row(table, join, time)
+        elif repeats := _accidental_repeats(table, join.other_columns, time):
+            self._screening.note(
+                f"{table.name} should have one row for each {join.other_columns[0]}, but "
+                f"{repeats:,} rows repeat one."
+            )
+            self._add_row(table, join, time)
         elif time:
             self._add_events(table, join, time)
         else:
@@ -153,7 +165,8 @@ class Related:
         if not table.is_complete:
             raise _Unusable(TOO_LARGE)
         keys = join.other_columns
-        totals = summary(table, keys, self._routes.values(table.name), is_counted)
+        names = self._without_factors(table, join, self._routes.values(table.name))
+        totals = summary(table, keys, names, is_counted)
         earlier = self._summaries.get((table.name, keys))  # for another link to the same key
         totals = earlier or replace(totals, name=unused_name(totals.name, self._routes.tables))
         self._summaries[table.name, keys] = totals
@@ -165,6 +178,23 @@ class Related:
         self._routes.merged[table.name] = totals.name
         change = f"adds up the rows of {table.name} for each {' and '.join(keys)}"
         self._routes.changes[totals.name] = [change]
+
+    def _without_factors(self, table: Table, join: Join, names: Sequence[str]) -> list[str]:
+        """The columns without two whose product adds up to the outcome, as in an invoice."""
+        evidence = self._evidence
+        if evidence.outcome.answer != "value":
+            return list(names)
+        ours, theirs = shared_codes(self._keys(join), columns_of(table, join.other_columns))
+        factors = [c for c in columns_of(table, names) if is_number(c)][:_MOST_AGGREGATED]
+        values = {column.name: np.nan_to_num(numbers(column)) for column in factors}
+        for a, b in itertools.combinations(values, 2):
+            totals = np.bincount(theirs + 1, values[a] * values[b], count_groups(ours) + 1)
+            fit = correlation(np.where(ours < 0, np.nan, totals[ours + 1]), evidence.outcomes[:, 0])
+            if fit > _AS_GOOD_AS_THE_OUTCOME:
+                why = f"the sum of {a} times {b} determines {evidence.outcome.column.name}"
+                leaks = [each for each in (a, b) if self._screening.suspect(table.name, each, why)]
+                return [name for name in names if name not in leaks]
+        return list(names)
 
     def _add_facts(
         self,
@@ -261,7 +291,7 @@ class Related:
         limit = self._limit(is_earlier=bool(self._time))
         if (share := self._evidence.explained(past.count())) > limit:
             self._require_kept(table, f"the number of its rows explains {share:.0%} of the outcome")
-        chosen = self._aggregated(table, past, limit)
+        chosen = self._aggregated(table, latest_flags(table, keys, time), past, limit)
         self.histories.append(
             History(
                 keys,
@@ -275,10 +305,15 @@ class Related:
         )
         self._note_missing_time(table)
 
-    def _aggregated(self, table: Table, past: Past, limit: float) -> list[Column]:
+    def _aggregated(
+        self, table: Table, flags: Sequence[str], past: Past, limit: float
+    ) -> list[Column]:
         """The columns of events whose past says most about the outcome, without leaks."""
         shares = {}
         for column in columns_of(table, self._routes.values(table.name)):
+            why = "it marks the newest row, which tells that no other will follow"
+            if column.name in flags and self._screening.suspect(table.name, column.name, why):
+                continue
             parts = [numbers(_equals(column, text)) for text in counted_values(column)]
             parts += [numbers(column)] if column.dtype != "str" else []
             if not parts:
@@ -357,6 +392,20 @@ class Related:
             )
 
 
+def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
+    """The number of duplicate rows in a table with one row for each key; 0 for other tables."""
+    column = table.columns[keys[0]]
+    is_own_key = stem(column.name) in {"", *table_stems(table.name)}
+    if len(keys) > 1 or column.distinct < 0.9 * column.known:
+        return 0
+    if not is_own_key:
+        plain = [name for name, each in table.columns.items() if "<" not in each.dtype]
+        if count_groups(key_codes(table, plain)) > column.distinct:  # the repeats differ
+            return 0
+    has_versions = time and count_groups(key_codes(table, [*keys, time])) > column.distinct
+    return 0 if has_versions else column.known - column.distinct
+
+
 def _no_match(join: Join) -> str:
     return f"no row with a known outcome has a {' and '.join(join.columns)} that is in it"
 
@@ -366,7 +415,5 @@ def _equals(column: Column, text: str) -> Column:
 
 
 def _summarised(name: str, table: Table) -> str:
-    """The column of a table from which a column of its summary is computed."""
-    return max(
-        (each for each in table.columns if name.startswith(f"{each}_")), key=len, default=name
-    )
+    """The column of a table from which a column of its summary is computed; "" for the count."""
+    return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")

@@ -90,7 +90,8 @@ def _joins(table: Table, other: Table, pairs: Sequence[tuple[str, str]]) -> list
     singles = [Join((ours,), (theirs,)) for ours, theirs in pairs]
     if unique := [join for join in singles if is_unique(other, join.other_columns)]:
         # Earlier rows of the same customer still are a history, even if each is about one order.
-        return singles if time_of_events(other) else unique
+        is_event = time_of_events(other) and is_unique(table, unique[0].columns)
+        return singles if is_event else unique
     ours, theirs = (tuple(names) for names in zip(*pairs, strict=True))
     if len(pairs) > 1 and len(set(ours)) == len(set(theirs)) == len(pairs):
         finest = max(singles, key=lambda join: other.columns[join.other_columns[0]].distinct)

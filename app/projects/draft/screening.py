@@ -33,12 +33,11 @@ class Screening:
     def label(self, table: str, name: str) -> str:
         """A column as the user would name it in an option."""
         table, name = self._origins.get((table, name), (table, name))
-        return name if table == self._main else f"{table}.{name}"
+        return name if table == self._main else f"{table}.{name}".removesuffix(".")
 
     def keeps(self, table: str, name: str) -> bool:
-        """Whether the user wants the model to read this column, or all of its table."""
-        origin = self._origins.get((table, name), (table, name))
-        return origin in self._kept or (origin[0], "") in self._kept
+        """Whether the user wants the model to read this column as it is."""
+        return self._origins.get((table, name), (table, name)) in self._kept
 
     def keeps_table(self, table: str, why: str) -> bool:
         """Whether the user says that the rows of a suspicious table are known in advance."""
@@ -55,8 +54,9 @@ class Screening:
         label = self.label(table, name)
         if label in self.suspects:
             return True
-        if self.keeps(table, name) or self._confirms(label, why):
-            self._kept.add(self._origins.get((table, name), (table, name)))
+        origin = self._origins.get((table, name), (table, name))
+        if self._kept & {origin, (origin[0], "")} or self._confirms(label, why):
+            self._kept.add(origin)
             return False
         self.suspects.append(label)
         self.leave_out(

@@ -9,6 +9,7 @@ import numpy as np
 
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.guidance import Guidance
+from tondo.app.projects.draft.key_names import names_an_entity
 from tondo.app.projects.draft.measures import count_groups, group_codes, key_codes, take
 from tondo.app.projects.draft.tables import Table
 
@@ -31,8 +32,8 @@ def series_key(
     if guidance.key:
         return guidance.key
     times = key_codes(table, [time])
-    if count_groups(times) == (times >= 0).sum():
-        return ()
+    if count_groups(times) > _APART * table.rows:  # times of their own prove nothing about keys
+        return _named_key(table, [name for name in columns if name in ids])
     share = _SAMPLE / table.rows
     is_sampled = np.random.default_rng(0).random(count_groups(times)) < max(
         share, 20 / times.max(initial=1)
@@ -63,11 +64,13 @@ def series_key(
     if lasting:
         # A few duplicate rows are no reason to add a column that happens to tell some apart.
         fewest = min(count for _, count in lasting.values())
-        close = [key for key, (_, count) in lasting.items() if count <= 1.5 * fewest]
+        close = [
+            key
+            for key, (_, count) in lasting.items()
+            if count <= 1.5 * fewest or set(key) <= set(ids)
+        ]
         best = min(close, key=lambda key: (-lasting[key][0], lasting[key][1]))
         return tuple(name for name in table.columns if name in best)
-    if count_groups(times) > _APART * table.rows:
-        return ()
     guesses = [",".join(key) for key in sorted(doubtful, key=lambda key: doubtful[key])[:5]]
     answer = guidance.ask("Which columns name a series?", guesses) if guesses else ""
     chosen = tuple(name.strip() for name in answer.split(","))
@@ -80,3 +83,13 @@ def series_key(
         if guesses
         else "Add up the rows of each series and time in the file, or leave out --ahead.",
     )
+
+
+def _named_key(table: Table, ids: Sequence[str]) -> tuple[str, ...]:
+    """The ids such as ``sensor_id`` that together leave each series several rows."""
+    key: list[str] = []
+    for name in sorted(ids, key=lambda name: table.columns[name].distinct):
+        if names_an_entity(name) or name.endswith("id"):
+            count = count_groups(key_codes(table, [*key, name]))
+            key += [name] if table.columns[name].distinct > 1 and count <= table.rows / 10 else []
+    return tuple(key)

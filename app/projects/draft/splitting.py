@@ -32,6 +32,8 @@ _FEWEST_REPEATS, _FEW_GROUPS = 10, 60
 _SAME, _ALIKE = 0.9, 0.1
 """Agreements within groups: nearly equal rows, and more than chance."""
 _MEASUREMENTS = 8
+_LARGEST_GROUP = 0.2
+"""A value with more of the rows than this is a default or a limit, and not a subject."""
 _MOST_COLUMNS, _APART, _KNOWN = 6, 0.95, 0.98
 """The most columns that together identify rows, the share of rows that they tell apart, and the
 share in which each of them is known."""
@@ -66,15 +68,18 @@ def find_subject(
         agreement = group_agreement(codes, outcomes)
         is_one = _has_one_outcome(agreement, outcome)
         is_id = column.name in ids
-        is_person = is_id and names_a_person(column.name)
-        if not is_id:
-            others = [values for name, values in measurements.items() if name != column.name]
-            repeated = [values for values in others if group_agreement(codes, values) > _SAME]
-            evidence = [outcomes[:, 0]] if is_one else []
-            evidence += repeated if len(repeated) >= max(2, len(others) / 2) else []
-            if not any(_is_arbitrary(column, values) for values in evidence):
-                continue
-        elif not (is_person or is_one or (agreement > _ALIKE and not is_category(column))):
+        is_person = is_id and _may_be_people(column)
+        others = [values for name, values in measurements.items() if name != column.name]
+        repeated = [values for values in others if group_agreement(codes, values) > _SAME]
+        repeated = repeated if len(repeated) >= max(2, len(others) / 2) else []
+        if is_id:
+            is_alike = agreement > _ALIKE and (bool(repeated) or not is_category(column))
+            is_subject = is_person or is_one or is_alike
+        else:
+            signs = [*repeated, *([outcomes[:, 0]] if is_one else [])]
+            is_spread = np.bincount(codes + 1)[1:].max() < _LARGEST_GROUP * len(codes)
+            is_subject = is_spread and any(_is_arbitrary(column, values) for values in signs)
+        if not is_subject:
             continue
         if column.known >= (0.8 if is_one else _KNOWN) * len(codes):
             # If a coarser id decides the outcome, as a household may, its rows stay together.
@@ -82,6 +87,11 @@ def find_subject(
             ranks[column.name] = is_one, is_id, is_person and not is_one, size
     best = max(ranks, key=lambda name: ranks[name], default="")
     return Subject((best,), ranks[best][0]) if best else None
+
+
+def _may_be_people(column: Column) -> bool:
+    """Whether a column is named like a person, or is a bare ``id`` that nevertheless repeats."""
+    return names_a_person(column.name) or column.name == "id"
 
 
 def _head(column: Column) -> Column:
@@ -93,7 +103,7 @@ def _head(column: Column) -> Column:
 
 def _groupings(columns: Sequence[Column]) -> Iterator[tuple[Column, Ints]]:
     for column in columns:
-        fewest = _FEWEST_PEOPLE if names_a_person(column.name) else _FEWEST_GROUPS
+        fewest = _FEWEST_PEOPLE if _may_be_people(column) else _FEWEST_GROUPS
         if column.is_key and fewest <= column.distinct <= column.known - _FEWEST_REPEATS:
             yield column, group_codes([column.values])
 

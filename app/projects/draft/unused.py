@@ -37,7 +37,9 @@ def _not_linked(name: str, main: str, links: Links, reached: set[str]) -> str:
         if would_connect(link):
             return why
     if possible := [link for link in links.possible if would_connect(link)]:
-        options = " or ".join(f"--link {shlex.quote(str(link))}" for link in possible[:3])
+        likely = [link for link in possible if link.is_likely] or possible[:1]
+        best = {link.source: link for link in reversed(likely)}.values()
+        options = " ".join(f"--link {shlex.quote(str(link))}" for link in sorted(best, key=str))
         return f"its keys may match those of another table only by chance. If not, add {options}"
     option = f"--link {main}.COLUMN={name}.COLUMN"
     if others := sorted(links.reachable(name) - {name}):
