@@ -96,7 +96,7 @@ def _create(kind: type[WrappedError], original: type, what: str, hint: str) -> W
 
 
 @cache
-def _combined(kind: type[WrappedError], original: type[Exception]) -> type[WrappedError]:
+def _combined(kind: Any, original: Any) -> type[WrappedError]:
     name = f"{kind.__name__.removesuffix('Error')}{original.__name__}"
     return type(name, (kind, original), {"__module__": __name__})
 

@@ -113,8 +113,7 @@ class _Arithmetic:
     def __hash__(self) -> int:
         return hash(plain(self))
 
-    def __pow__(self, other: Any) -> Any:
-        return plain(self) ** other
+    __pow__ = _methods(_plainly, operator.pow)[0]
 
     def __neg__(self) -> Any:
         return _with_unit(-plain(self), _unit(self))

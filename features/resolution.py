@@ -262,7 +262,7 @@ def over_outputs(plan: ServicePlan, expr: Expr) -> Expr:
 
 def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
     """What the features of these views measure, by ``role:feature``."""
-    quantities = {}
+    quantities: dict[str, Quantity] = {}
     for plan in views:
         units = Units(plan.view.source.view_columns)
         units.convert_all(plan.role, plan.view.features, plan.view.evaluation_order())

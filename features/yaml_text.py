@@ -59,7 +59,7 @@ class Loader(yaml.SafeLoader):
     def construct_document(self, node: yaml.Node) -> Any:
         """The data of a document. Raises YAMLError for a key that has two different values."""
         self._check_keys(node, set())
-        return super().construct_document(node)  # type: ignore[no-untyped-call]
+        return super().construct_document(node)
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         """The value of a node; an ``Unquoted`` if converting it would lose how it was written."""

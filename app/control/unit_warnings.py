@@ -152,7 +152,7 @@ class _Definitions:
         return units
 
     def _other_features(self, view: RequestView, path: tuple[str, ...]) -> dict[str, Quantity]:
-        quantities = {}
+        quantities: dict[str, Quantity] = {}
         for read in {read for expr in view.features.values() for read in read_features(expr)}:
             address, _, feature = read.rpartition(":")
             other = self.views.get(address.partition("@")[0])

@@ -24,6 +24,7 @@ from tondo.app.store import online, outage_snapshots, retrieval, statistics
 from tondo.app.store.features import given_row, put_in, request_row
 from tondo.app.store.previews import preview_file
 from tondo.app.times import read_as_of, read_duration, read_moment, read_span
+from tondo.features import FeatureView
 from tondo.features.library import Library
 from tondo.features.offline.column_history import missing_history
 from tondo.features.offline.dated_spine import Dates
@@ -237,7 +238,8 @@ def materialize(platform: Platform, view: str, request: Until, advance: Advance)
     until = end_of(platform, request.until) if request.until else None
     done = online.bring_online(platform, view, until, advance)
     name, _, fingerprint = done["view"].partition("@")
-    gaps = missing_history(platform.library().meaning(name, fingerprint), platform.lake())
+    loaded = platform.library().meaning(name, fingerprint)
+    gaps = missing_history(loaded, platform.lake()) if isinstance(loaded, FeatureView) else ()
     remarks = [*done.get("remarks", ()), *gaps]
     return done | ({"remarks": remarks} if remarks else {})
 

@@ -42,7 +42,8 @@ class Rows(Written, total=False):
 
 def joined(names: str | Iterable[str]) -> str:
     """Names as one text, with commas. Raises BadInput for anything but names."""
-    parts = list(names) if isinstance(names, Iterable) and not isinstance(names, str) else [names]
+    is_one = isinstance(names, str) or not isinstance(names, Iterable)
+    parts: list[object] = [names] if is_one else list(names)
     for part in parts:
         if not isinstance(part, str):
             hint = "Pass names as text, such as 'view:feature' or ['view:*']."
