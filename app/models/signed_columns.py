@@ -36,13 +36,14 @@ def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
 
     def checked(context: RunContext, dataset: Dataset) -> FittedModel:
         fitted = train(context, dataset)
-        read = fitted.columns or dataset.columns
-        signed = [column for name in names for column in _named(name, read)]
+        read = [column.name for column in fitted.columns or dataset.columns]
+        # The fitted columns may be converted or renamed, so names are matched with the family's.
+        signed = {*names, *(c.name for name in names for c in _named(name, dataset.inputs))}
         if all(column in signed for column in read):
             return fitted
         what = (
             f"the model's signature has {listed(names)}, but it would read the family's "
-            f"{listed(column.name for column in read)} by position"
+            f"{listed(read)} by position"
         )
         if any(column in signed for column in read):
             raise BadInput(what, "Declare the signature's columns as columns= in model.py.")
