@@ -31,7 +31,7 @@ from tondo.training.steps import RunContext
 
 Join = Callable[[ServicePlan, pa.Table], pa.Table]
 """Adds a plan's features to rows with their time, keys and request fields; keeps their order."""
-_FEWEST_ROWS = 30
+FEWEST_ROWS = 30
 """If fewer test rows are new to the champion, they cannot tell which version is better."""
 
 
@@ -112,11 +112,11 @@ def compare_with_champion(
     if ours != theirs and not ours.kind == theirs.kind == "classes":
         return Comparison(problem=f"it answers {_described(theirs)}, not {_described(ours)}")
     test, total = dataset.test, len(dataset.test.label)
-    unseen, is_certain = _unseen(model, test, champion.learned)
+    unseen, is_certain = unseen_rows(model, test, champion.learned)
     candidate = Predictions(outcomes(test, scores).take(unseen), ours)
     problem = ""
     if len(unseen) < total and (
-        len(unseen) < _FEWEST_ROWS or candidate.metric(model.metric) is None
+        len(unseen) < FEWEST_ROWS or candidate.metric(model.metric) is None
     ):
         share = f"{total - len(unseen):,} of the" if len(unseen) else "all"
         verb = "has learned" if is_certain else "may have learned"
@@ -150,7 +150,7 @@ def compare_with_champion(
     return replace(comparison, candidate=measure(candidate.outcomes, ours), note=note)
 
 
-def _unseen(model: CanvasModel, test: Split, learned: LearnedRows | None) -> tuple[Ints, bool]:
+def unseen_rows(model: CanvasModel, test: Split, learned: LearnedRows | None) -> tuple[Ints, bool]:
     """The indexes of the rows that are new to the champion, and whether it knows the others."""
     if learned is None:
         return np.arange(len(test.label)), True

@@ -12,10 +12,12 @@ from tondo.app.models.trainers import near_trainer
 from tondo.app.platform.compose import Platform
 from tondo.features.fingerprint import covers
 from tondo.training import steps
+from tondo.training.comparison import FEWEST_ROWS, unseen_rows
 from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
 from tondo.training.evaluation_page.numbers import difference
 from tondo.training.gallery import ModelVersion, check_whole
+from tondo.training.learned_rows import learned_rows
 from tondo.training.metrics import MEASURES, Outcomes
 from tondo.training.package import Package, load_package
 from tondo.training.steps import RunContext
@@ -27,8 +29,9 @@ def measure_difference(
 ) -> dict[str, Any]:
     """The primary metric of both on the test rows of the newer one, and the difference.
 
-    ``low`` and ``high`` are the ends of its 95% interval. Raises BadInput if the other version
-    answers something else or reads other features, and whatever ``recorded_run`` does.
+    Rows that the older one has learned from are left out. ``low`` and ``high`` are the ends of the
+    95% interval. Raises BadInput if too few rows remain, if the older version answers something
+    else or reads other features, and whatever ``recorded_run`` does.
     """
     newer, older = sorted((first, second), key=lambda version: -version.created_at)
     packages = {v.name: _package(platform, v) for v in (first, second)}
@@ -44,13 +47,17 @@ def measure_difference(
         if other.manifest.answer != answer or not covers(run.frame.plan, other.plan):
             what = f"{older.name} answers something else or reads other features than {newer.name}"
             raise BadInput(what, "Train it again.")
-        rows = [_scored(packages[version.name], test) for version in (first, second)]
+        unseen, _ = unseen_rows(run.model, test, learned_rows(older, platform.home.training_sets))
+        if len(unseen) < min(FEWEST_ROWS, len(test.label)):
+            what = f"{older.name} may have learned from the test rows of {newer.name}"
+            raise BadInput(what, "Train a version that is tested on newer rows.")
+        rows = [_scored(packages[version.name], test).take(unseen) for version in (first, second)]
     metric = newer.primary_metric
     values = [MEASURES[answer.kind][metric](each, answer) for each in rows]
     change, margin = difference(rows[0], rows[1], answer, metric)
     return {
         "metric": metric,
-        "rows": len(test.label),
+        "rows": len(unseen),
         "first": values[0],
         "second": values[1],
         "difference": change,

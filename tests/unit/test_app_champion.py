@@ -10,6 +10,7 @@ import pyarrow as pa
 import pytest
 
 from tests.learnable_flights import MINUTE, START
+from tests.trained import tried_here
 from tests.unit.conftest import create_table, times
 from tondo.app.platform.compose import open_platform
 from tondo.features.offline.join import join_table
@@ -88,3 +89,19 @@ def test_a_test_period_of_one_outcome_is_refused(tondo: Any, shop: Path) -> None
     (run,) = tondo("get", "runs", "-o", "json").data
     assert run["status"]["conditions"][0]["message"] == why
     assert tondo("models", "list", "-o", "json").data == []
+
+
+@pytest.mark.thorough
+def test_rows_that_the_champion_learned_from_are_left_out(tondo: Any, shop: Path) -> None:
+    """By the gates and by ``models compare``, when a later version has a longer test period."""
+    (shop / "models" / "fraud" / "model.py").write_text(MODEL.format(served=""))
+    assert tondo("apply", shop, "--yes").code == 0
+    create_table(open_platform().lake(), "lake.payments", payments())
+    ends = [f"train_until={START + MINUTE * 700}", f"validate_until={START + MINUTE * 1_000}"]
+    with tried_here():
+        first = tondo("train", "shop.fraud", "--local", "--promote", "-o", "json").data
+        longer = ("--set", ends[0], "--set", ends[1])
+        second = tondo("train", "shop.fraud", "--local", *longer, "-o", "json").data
+    assert second["champion"] == first["metrics"]
+    assert "400 of 1,000 test rows" in second["why"]
+    assert "on the same 400 rows" in tondo("models", "compare", "shop.fraud:1", "shop.fraud:2").err
