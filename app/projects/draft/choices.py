@@ -10,7 +10,7 @@ from tondo.app.projects.draft.event_times import event_time
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
 from tondo.app.projects.draft.ids import is_category, is_named_id
 from tondo.app.projects.draft.inputs import drop_determining, usable_columns
-from tondo.app.projects.draft.key_names import says_id
+from tondo.app.projects.draft.key_names import names_a_person, says_id
 from tondo.app.projects.draft.leaks import Evidence
 from tondo.app.projects.draft.links import find_links, with_key_types
 from tondo.app.projects.draft.measures import count_groups, is_number, is_unique, key_codes
@@ -228,7 +228,9 @@ def _inputs(
     for name in columns:
         column = main.columns[name]
         is_split_key = name in by and len(by) == 1
-        if name not in ids or (is_category(column) and not is_split_key and name not in described):
+        # A model should judge people by what is known about them, and not learn who they are.
+        is_hidden = is_split_key or name in described or names_a_person(name)
+        if name not in ids or (is_category(column) and not is_hidden):
             yield name
         elif name not in keys:
             is_doubtful = column.dtype == "int" and not says_id(name)

@@ -119,7 +119,10 @@ class DefinitionsFile:
                 kind = "facts" if isinstance(view, Facts) else view.table.name
                 role = self._new_name(f"{_topic(view.columns, self._choices.main)}_{kind}")
             key = ", ".join(f"{literal(key)}: {literal(column)}" for key, column in pairs)
-            yield f'{name}.as_("{role}", key={{{key}}})'
+            arguments = f'"{role}", key={{{key}}}'
+            if len(f"{name}.as_({arguments}),") > WIDTH:
+                arguments = f"\n            {arguments}\n        "
+            yield f"{name}.as_({arguments})"
 
 
 def _topic(keys: Sequence[str], table: Table) -> str:
