@@ -13,9 +13,16 @@ import pyarrow.parquet as pq
 import pytest
 import xgboost
 
+from tests.generated_models import Case, draw_rows
 from tests.hostile_models import hostile_boosters, written
 from tests.learnable_flights import MINUTE, START
 from tests.unit.conftest import create_table, times
+from tests.unit.test_training_generated_models import (
+    check_answers,
+    labeled_rows,
+    table_of,
+    written_project,
+)
 from tondo.app.platform.compose import open_platform
 from tondo.training.scores import auc
 
@@ -147,3 +154,28 @@ def test_a_hostile_file_is_one_clear_error(tondo: Any, shop: Path, tmp_path: Pat
     assert hint.startswith("Hint: ")
     assert os.getpid() == before
     assert tondo("models", "list", "-o", "json").out == "[]\n"
+
+
+@pytest.mark.thorough
+def test_the_order_of_numbered_classes_is_an_option(tondo: Any, tmp_path: Path) -> None:
+    """A file whose codes are not in sorted order is refused, and then imported with the hint."""
+    rows, order = draw_rows(0, is_family=True), ["mid", "high", "low"]
+    codes = (rows["items"].to_numpy(int) // 3 + 2) % 3
+    rows["y"] = np.array(order)[codes]
+    model = xgboost.XGBClassifier(n_estimators=3, n_jobs=1).fit(rows[["items"]].astype(int), codes)
+    case = Case([], ["items"], rows, "classes", file=tmp_path / "model.ubj")
+    model.save_model(case.file)
+    scores = model.predict_proba(rows[["items"]].astype(int))
+    expected = [dict(zip(order, row, strict=True)) for row in scores.tolist()]
+    project = written_project(case, tmp_path / "p")
+    pq.write_table(labeled_rows(case), tmp_path / "rows.parquet")
+    assert tondo("apply", project, "--yes").code == 0
+    assert tondo("features", "ingest", "rows", tmp_path / "rows.parquet").code == 0
+    command = "models", "import", "p.m", case.file, "--project", project
+    assert "--classes" in tondo(*command).err
+    assert tondo(*command, "--classes", ",".join(order)).code == 0
+    spine = table_of(rows, case.fields).append_column("event_time", times([START] * len(rows)))
+    pq.write_table(spine, tmp_path / "spine.parquet")
+    files = "--spine", tmp_path / "spine.parquet", "--out", tmp_path / "out.parquet"
+    assert tondo("models", "predict", "p.m:1", *files).code == 0
+    check_answers(pq.read_table(tmp_path / "out.parquet")["prediction"].to_pylist(), expected, rows)

@@ -177,6 +177,19 @@ def generated(seed: int, folder: Path) -> tuple[Case, pd.DataFrame, list[Any]]:
         return case, rows, [] if case.is_ambiguous else case.answers(rows)
 
 
+def written_project(case: Case, project: Path) -> Path:
+    """Writes the project of a case's family."""
+    (project / "models" / "m").mkdir(parents=True)
+    (project / "project.yaml").write_text(
+        "apiVersion: tondo/v1\nkind: Project\nmetadata: {name: p}"
+    )
+    fields = ", ".join(f"{name!r}: {TYPES[name].__name__}" for name in case.fields)
+    (project / "definitions.py").write_text(DEFINITIONS.format(fields=fields))
+    source = MODEL.format(label=case.label, answer=case.answer)
+    (project / "models" / "m" / "model.py").write_text(source)
+    return project
+
+
 def check_refusal(case: Case, error: TondoError) -> None:
     """Fails unless the case may be refused, and the hint names what decides."""
     assert case.refusal, f"refused: {error}"
@@ -234,15 +247,7 @@ def test_generated_models_are_imported_by_the_public_api(
     """With a lake, child processes, options, evaluation and registration."""
     monkeypatch.setenv("TONDO_HOME", str(tmp_path / "home"))
     case, rows, expected = generated(seed, tmp_path / "case")
-    project = tmp_path / "p"
-    (project / "models" / "m").mkdir(parents=True)
-    (project / "project.yaml").write_text(
-        "apiVersion: tondo/v1\nkind: Project\nmetadata: {name: p}"
-    )
-    fields = ", ".join(f"{name!r}: {TYPES[name].__name__}" for name in case.fields)
-    (project / "definitions.py").write_text(DEFINITIONS.format(fields=fields))
-    source = MODEL.format(label=case.label, answer=case.answer)
-    (project / "models" / "m" / "model.py").write_text(source)
+    project = written_project(case, tmp_path / "p")
     store = tondo.open()
     store.apply(project)
     store.ingest("rows", labeled_rows(case))
