@@ -256,7 +256,9 @@ def over_outputs(plan: ServicePlan, expr: Expr) -> Expr:
     for request in plan.requests:
         _with_units(request.view, request.features, quantities)
     dtypes = {output.column: output.dtype for output in plan.outputs}
-    measured = {output.column: quantities[output.ref] for output in plan.outputs}
+    measured = {
+        each.column: quantities[each.ref] for each in plan.outputs if each.ref in quantities
+    }
     return Units(dtypes, measured=measured).convert(expr)
 
 

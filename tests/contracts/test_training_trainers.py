@@ -111,6 +111,9 @@ def test_a_model_learns_and_is_served_as_trained(
     runtime, rows = open_runtime(fitted.framework, tmp_path), read_rows(job.validate)
     scores = runtime.predict(rows.matrix)
     assert scores.shape == job.answer.shape(ROWS)
+    if (fitted.framework, job.answer.kind) == ("xgboost", "ranking"):
+        # XGBoost's own curve breaks ties by the order of the rows, where Tondo averages them.
+        scores = -np.argsort(np.argsort(-scores, kind="stable")).astype(np.float64)
     measured = MEASURES[job.answer.kind][job.metric]
     found = measured(Outcomes(rows.label, scores, rows.group), job.answer)
     assert found == pytest.approx(fitted.curve[job.metric][fitted.best_round], abs=1e-5)
