@@ -102,7 +102,7 @@ def choose(
         if (name, column) in routes.ids or is_named_id(main.columns[column])
         if column in guidance.key or not screening.keeps(name, column)
     }
-    subject = None
+    subject: Subject | None = None
     if ahead:
         series = series_key(main, others, time, ids, guidance)
         screening.note(_series_note(main, series, time))

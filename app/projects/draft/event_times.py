@@ -9,7 +9,13 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tondo.app.projects.draft.measures import correlation, group_agreement, key_codes, numbers
+from tondo.app.projects.draft.measures import (
+    correlation,
+    count_groups,
+    group_agreement,
+    key_codes,
+    numbers,
+)
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.durations import DAY
 
@@ -77,6 +83,9 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
     for start, end in itertools.permutations(times, 2):
         if start.known < _NEARLY_ALL * table.rows or not end.known:
             continue
+        is_named = _VALIDITY.search(start.name) and _END.search(end.name)
+        if not is_named and count_groups(codes) == table.rows:
+            continue
         starts, ends = numbers(start), numbers(end)
         if (ends < starts).mean() > 1 - _NEARLY_ALL or not (ends > starts).any():
             continue
@@ -84,7 +93,6 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
         gaps = (starts[order][1:] - ends[order][:-1])[np.diff(codes[order]) == 0]
         is_chain = len(gaps) > 0 and (np.abs(gaps) <= DAY).mean() > 0.8 and (gaps >= 0).mean() > 0.9
         is_lasting = np.nanmedian(ends - starts) > 2 * DAY  # else they are busy sessions
-        is_named = _VALIDITY.search(start.name) and _END.search(end.name)
         if is_named or (is_chain and is_lasting):
             revealing = [end.name, *_revealing(table, start, end)]
             return Validity(start.name, end.name, revealing, bool((gaps > DAY).any()))

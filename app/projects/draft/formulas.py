@@ -32,8 +32,11 @@ def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
         return []
     plain = _plain(quantities)
     likely = [name for (name,) in _shortlist(plain, outcome)]
-    products = {(a, b): plain[a,] * plain[b,] for a, b in itertools.combinations(likely, 2)}
-    trials = [(plain, outcome), ({**{(n,): plain[n,] for n in likely}, **products}, outcome)]
+    products: Terms = {(a, b): plain[a,] * plain[b,] for a, b in itertools.combinations(likely, 2)}
+    trials: list[tuple[Terms, Floats]] = [
+        (plain, outcome),
+        ({**{(n,): plain[n,] for n in likely}, **products}, outcome),
+    ]
     is_positive = outcome > 0
     if is_positive.sum() >= _FEWEST_ROWS:
         some = {name: values[is_positive] for name, values in quantities.items()}

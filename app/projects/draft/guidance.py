@@ -66,7 +66,8 @@ def read_guidance(
             )
         return table.name, column.name
 
-    links, unlinked = [], set()
+    links: list[tuple[ColumnName, ColumnName]] = []
+    unlinked: set[ColumnName] = set()
     for text in link:
         left, equals, right = (part.strip() for part in text.partition("="))
         if not (left and equals and right):

@@ -97,7 +97,7 @@ def drop_determining(
     places = {name: (-1, name) for name in names if name not in ids}
     columns = {name: take(table.columns[name], evidence.rows) for name in places}
     owners = dict.fromkeys(places, table.name)
-    trusted = set()
+    trusted: set[str] = set()
     for (index, name), column in related.looked_up.items():
         facts = related.facts[index]
         label = f"{index}:{name}"
@@ -109,7 +109,7 @@ def drop_determining(
         if column.dtype == "time":  # the model reads its age
             ages = pa.array(moments - numbers(column), from_pandas=True)
             columns[label] = Column(column.name, "float", ages)
-    dropped = set()
+    dropped: set[tuple[int, str]] = set()
     while members := evidence.determining(columns):
         shown = [screening.label(owners[each], places[each][1]) for each in members]
         together = " and ".join(dict.fromkeys(shown))

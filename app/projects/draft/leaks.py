@@ -105,7 +105,7 @@ class Evidence:
             if (column.is_key or column.dtype == "bool") and column.distinct <= _MOST_CATEGORIES
         }
         outcomes, label = self.outcomes[some], self.outcome.column
-        names = []
+        names: list[str] = []
         if is_number(label) and self.outcome.answer != "probability":
             names = formula_columns(quantities, numbers(take(label, self.rows))[some])
         if not names and self.outcome.answer != "value":

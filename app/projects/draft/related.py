@@ -366,8 +366,8 @@ class Related:
         if has_past.sum() <= _FEW * (self._matches(table, join) >= 0).sum():
             amount = "almost none" if has_past.any() else "none"
             raise _Unusable(
-                f"{amount} of its rows has a {time} before the {self._time} of the same "
-                f"{' and '.join(join.columns)}, so they are not known when the prediction is made"
+                f"{amount} of its rows would be known in time: {table.name}.{time} is not before "
+                f"{self._main.name}.{self._time} for the same {' and '.join(join.columns)}"
             )
 
     def _require_harmless(self, is_listed: Mask, table: Table) -> None:
@@ -407,7 +407,7 @@ def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
 
 
 def _no_match(join: Join) -> str:
-    return f"no row with a known outcome has a {' and '.join(join.columns)} that is in it"
+    return f"it does not have the {' and '.join(join.columns)} of any row with a known outcome"
 
 
 def _equals(column: Column, text: str) -> Column:

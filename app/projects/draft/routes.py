@@ -148,6 +148,9 @@ def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) ->
     """Gives the rows of a table the key, and if they have none the time, of their parent rows."""
     above, table = routes.tables[parent], routes.tables[name]
     joins = [join for join in joins if is_unique(above, join.columns)]
+    if parent in routes.unused:
+        routes.unused[name] = f"it is linked only through {parent}, which is not used"
+        return
     if not joins or parent not in routes.joins:
         routes.unused[name] = _too_far(name, parent)
         return
