@@ -78,7 +78,7 @@ def lacks_unit(number: int) -> bool:
     if number % SECOND == 0:
         return False
     if number <= 3_600:
-        return 1 < number < 100 or number % 60 == 0
+        return 1 < number < 100 or (number % 60 == 0 and number % MILLISECOND != 0)
     is_hours = number % 3_600 == 0 and number % MILLISECOND != 0
     return is_hours or number % 86_400 == 0 or number % 3_600_000 == 0
 

@@ -27,9 +27,15 @@ _log = logging.getLogger("tondo")
 
 def stored_table(frame: Frame) -> pa.Table:
     """The rows in types that Parquet has. The readers of files skip columns without a name."""
-    columns = [column for column in frame.columns if column.name]
+    columns = [_untyped_if_empty(column) for column in frame.columns if column.name]
     schema = pa.schema([_field(column) for column in columns])
     return pa.Table.from_arrays([column.stored for column in columns], schema=schema)
+
+
+def _untyped_if_empty(column: FrameColumn) -> FrameColumn:
+    """pandas makes a column without rows float, which must not conflict with its declared type."""
+    is_empty_float = not len(column.stored) and pa.types.is_floating(column.stored.type)
+    return replace(column, stored=pa.nulls(0)) if is_empty_float else column
 
 
 def _field(column: FrameColumn) -> pa.Field:

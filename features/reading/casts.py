@@ -54,7 +54,8 @@ def _converted(column: Column, values: Any, dtype: DType) -> pa.Array:
         values = values.dictionary_decode()
     kind = kind_of(values.type)
     # The type of a column without values means nothing: pandas makes it float, whatever it is.
-    if kind == "null" or pc.all(values.is_null(nan_is_null=dtype != "float"), min_count=0).as_py():
+    # Without any rows, the type is checked, which is how a plan finds changes in external tables.
+    if kind == "null" or pc.all(values.is_null(nan_is_null=dtype != "float"), min_count=1).as_py():
         return pa.nulls(len(values), to_arrow(dtype))
     if "<" in dtype:
         return _cast_nested(column, values, dtype, kind)

@@ -18,6 +18,7 @@ from tondo.app.control.resources import make
 from tondo.app.control.trials import free_place
 from tondo.app.errors import Conflict, DefinitionError, Unavailable
 from tondo.app.lifecycle.chores import Adaptations
+from tondo.app.times import written
 from tondo.features.durations import HOUR, MINUTE
 from tondo.serving.arms.evidence import Tally
 from tondo.serving.arms.split import Assignment
@@ -137,7 +138,8 @@ def test_a_refused_version_is_never_served(bench: ControlBench) -> None:
 def test_an_experiment_begins_and_ends_in_time(bench: ControlBench) -> None:
     """Before and after its period, the current version answers everybody."""
     now = bench.clock.now()
-    assert ask(bench, "e", start=now + HOUR, stop=now + 2 * HOUR).phase == "Waiting"
+    start, stop = written(now + HOUR), written(now + 2 * HOUR)
+    assert ask(bench, "e", start=start, stop=stop).phase == "Waiting"
     bench.clock.moment += HOUR
     assert step(bench, "e").phase == "Running"
     bench.clock.moment += HOUR
@@ -201,7 +203,7 @@ def test_only_other_units_or_versions_begin_it_again(bench: ControlBench) -> Non
     bench.clock.moment += HOUR
     later = {"metrics": [{"name": "latency_ms"}], "alpha": 0.1}
     assert ask(bench, "e", **later).detail["began"] == began
-    status = ask(bench, "e", **later, stop=bench.clock.now())
+    status = ask(bench, "e", **later, stop=written(bench.clock.now()))
     assert (status.phase, status.detail["began"]) == ("Stopped", began)
     assert [v["version"] for v in status.detail["versions"]] == [1, 2]
     assert ask(bench, "e").phase == "Stopped"

@@ -37,6 +37,11 @@ class Sum(mlflow.pyfunc.PythonModel):
         return total.map(str) + " late" if kind == "texts" else total
 
 
+class ZeroForGaps(torch.nn.Module):
+    def forward(self, rows):
+        return torch.nan_to_num(rows)
+
+
 if kind == "labels":
     from transformers import BertConfig, BertForSequenceClassification, BertTokenizer, pipeline
 
@@ -52,8 +57,9 @@ if kind == "labels":
 elif kind == "tensor":
     layer = torch.nn.Linear(4, 1, bias=False)
     torch.nn.init.constant_(layer.weight, 1e-4)
+    network = torch.nn.Sequential(ZeroForGaps(), layer)
     mlflow.pytorch.save_model(
-        layer, path, input_example=rows.to_numpy(np.float32), pip_requirements=["torch"]
+        network, path, input_example=rows.to_numpy(np.float32), pip_requirements=["torch"]
     )
 else:
     mlflow.pyfunc.save_model(

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 def with_warnings(plan: Mapping[str, Any], warnings: Sequence[str]) -> Result:
     """A plan, or its outcome, with the warnings that only the client knows."""
-    return Result({**plan, "warnings": [*plan["warnings"], *warnings]})
+    return Result({**plan, "warnings": [*plan.get("warnings", ()), *warnings]})
 
 
 class Calls(ABC):
