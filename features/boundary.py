@@ -91,12 +91,12 @@ def _create(kind: type[WrappedError], original: type, what: str, hint: str) -> W
         # Some classes that are written in C or Rust allow no subclasses: take the nearest base.
         with suppress(Exception):
             if issubclass(base, Exception) and not issubclass(kind, base):
-                return _combined(kind, base)(what, hint)
+                return _combined(cast(Any, kind), cast(Any, base))(what, hint)
     return kind(what, hint)
 
 
 @cache
-def _combined(kind: Any, original: Any) -> type[WrappedError]:
+def _combined(kind: type[WrappedError], original: type[Exception]) -> type[WrappedError]:
     name = f"{kind.__name__.removesuffix('Error')}{original.__name__}"
     return type(name, (kind, original), {"__module__": __name__})
 

@@ -44,7 +44,7 @@ def groups_of(model: CanvasModel, rows: pa.Table) -> Ints:
     if model.spine.time in rows.column_names:
         order = np.argsort(rows.column(model.spine.time).to_numpy(), kind="stable")
         ranks = np.argsort(order)
-    return ranks * _GROUPS // rows.num_rows
+    return np.asarray(ranks * _GROUPS // rows.num_rows, np.int64)
 
 
 def advantage(metric: str, ours: float, theirs: float) -> float:

@@ -107,7 +107,11 @@ def with_inputs_of(
     if not has_names(inputs.names, columns):
         return _with_numbers_only(file, inputs.count, model, plan)
     is_declared = model.columns is not None
-    optional = [c for c in columns if not (is_declared or c.length is c.categories is None)]
+    optional = [
+        column
+        for column in columns
+        if not is_declared and (column.length is not None or column.categories is not None)
+    ]
     required = [c for c in columns if c not in optional and c.name not in model.left_out]
     read = match_columns(inputs.names, required, optional)
     return replace(model, columns={column.name: column.expr for column in read})

@@ -118,7 +118,8 @@ def model_of(
         dataset = filled(dataset, needed)
     expected = _answers(reference, dataset, "validate")
     columns, why = _probed(dataset, usage, needed), ""
-    for convert in filter(None, (native, partial(_as_onnx, estimator, dataset, usage, columns))):
+    as_onnx: Callable[[], FittedModel] = partial(_as_onnx, estimator, dataset, usage, columns)
+    for convert in (native, as_onnx) if native else (as_onnx,):
         try:
             fitted = convert()
             check_equal(fitted, reference, dataset, expected, columns)

@@ -84,7 +84,7 @@ class Tracking:
             return
         caller.set(who)
         workspace = await self._workspace(project)
-        inner = {**scope, "path": path, "root_path": "", "headers": _sent(scope, workspace)}
+        inner: Scope = {**scope, "path": path, "root_path": "", "headers": _sent(scope, workspace)}
         if project:
             default_id = partial(self._default_experiment, project)
             inner, receive = await with_default_experiment(inner, receive, default_id)

@@ -59,7 +59,8 @@ class RawColumn:
     @property
     def nbytes(self) -> int:
         """The size of its values in memory."""
-        return sum(part.texts.nbytes for part in self.parts) + sum(a.nbytes for a in self.typed)
+        arrays = [*(part.texts for part in self.parts), *self.typed]
+        return sum(int(array.nbytes) for array in arrays)
 
     def texts(self) -> pa.Array:
         """All text values."""

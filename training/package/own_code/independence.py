@@ -63,7 +63,7 @@ def _batches(rows: Matrix) -> Iterator[tuple[str, Ints, str]]:
 def _with_gaps(rows: Matrix) -> Matrix:
     """A row for each of the first columns, in which that column is missing."""
     count = min(rows.shape[1], _GAPS)
-    gaps = rows[np.arange(count) % len(rows)]
+    gaps: Matrix = rows[np.arange(count) % len(rows)]
     gaps[np.arange(count), np.arange(count)] = None
     return gaps
 

@@ -67,7 +67,7 @@ def encoder_categories(readers: Sequence[Reader]) -> dict[str, Any]:
 
 def notable_values(readers: Sequence[Reader]) -> dict[str, list[Any]]:
     """For each column, the values that mean something special: categories, and missing values."""
-    values = defaultdict(list)
+    values = defaultdict[str, list[Any]](list)
     for name, categories in encoder_categories(readers).items():
         values[name] += [each for each in categories.tolist() if not _is_missing(each)]
     for reader in readers:

@@ -133,7 +133,7 @@ def _indexes(selected: Any, known: Sequence[str], count: int) -> list[int]:
         start = known.index(start) if isinstance(start, str) else start
         stop = known.index(stop) + 1 if isinstance(stop, str) else stop
         return list(range(count)[start : stop : selected.step])
-    chosen = [selected] if np.isscalar(selected) else list(selected)
+    chosen: list[Any] = [selected] if np.isscalar(selected) else list(selected)
     if all(isinstance(each, str) for each in chosen):
         return [known.index(name) for name in chosen]
     return list(np.arange(count)[chosen].tolist())
