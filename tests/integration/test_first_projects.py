@@ -63,7 +63,7 @@ COMPARED = [
      "cd40 cd420 cd496 cd80 cd820 days arms"),
 ]  # fmt: skip
 """Tables with the column to predict, the score, and the inputs that a baseline gets."""
-SPLITS = 5
+SPLITS = 8
 
 
 @pytest.fixture(scope="module")
