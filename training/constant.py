@@ -32,13 +32,13 @@ class ConstantCheck:
 
 
 def check_against_constant(
-    model: CanvasModel, dataset: Dataset, test: Floats, validation: Callable[[], Floats]
+    model: CanvasModel, dataset: Dataset, test: Floats, validation: Callable[[], Floats | None]
 ) -> ConstantCheck:
     """Compares a model's primary metric on the test rows with that of the best known constant.
 
     The constant is fitted to the training rows, or to the validation rows if that is better.
     ``test`` has the model's scores. Those of the ``validation`` rows are only computed if the test
-    rows alone do not rule out chance, and never for a refitted model, which has learned them.
+    rows alone do not rule out chance. They are None if the model has learned those rows.
     """
     metric, answer = model.metric, dataset.answer
     ours = _predictions(answer, [dataset.test], test)
@@ -70,8 +70,8 @@ def check_against_constant(
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
     earlier = groups_of(model, dataset.validate.table)
-    if not model.refit and is_beyond_chance(
-        _predictions(answer, splits, np.concatenate([validation(), test])),
+    if (unseen := validation()) is not None and is_beyond_chance(
+        _predictions(answer, splits, np.concatenate([unseen, test])),
         constant(dataset.train, splits),
         np.concatenate([earlier + groups.max() + 1, groups]),
     ):

@@ -35,6 +35,7 @@ from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap
 from tondo.training.learned_rows import LearnedRows, moved_end
 from tondo.training.package import Package, validate_in_child
+from tondo.training.package.arrays import Floats
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_of
 from tondo.training.plots import plot_evaluation
@@ -146,7 +147,7 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
         )
         for name, frame in frames.items()
     }
-    comparison, decision, remarks = _gated(model, inputs, dataset, package, evaluation)
+    comparison, decision, remarks = _gated(model, inputs, dataset, fitted, package, evaluation)
     stepper.remarks.extend(remarks)
     measurements = stepper.once(
         "page",
@@ -207,6 +208,7 @@ def _gated(
     model: CanvasModel,
     inputs: RunInputs,
     dataset: Dataset,
+    fitted: FittedModel,
     package: Package,
     evaluation: Evaluation,
 ) -> tuple[Comparison, Decision, list[str]]:
@@ -215,9 +217,11 @@ def _gated(
     runtime = with_retries(lambda: judged(package, items_of(dataset)))
     scores = runtime.predict(read.test.matrix)
     dataset.answer.check(scores)  # a model's own evaluate step may not have
-    constant = check_against_constant(
-        model, dataset, scores, lambda: runtime.predict(read.validate.matrix)
-    )
+
+    def validation_scores() -> Floats | None:
+        return fitted.before_refit if model.refit else runtime.predict(read.validate.matrix)
+
+    constant = check_against_constant(model, dataset, scores, validation_scores)
     comparison = Comparison()
     if inputs.champion and (foreign := _foreign(model, dataset)):
         comparison = Comparison(problem=foreign)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import numpy as np
 import pyarrow as pa
@@ -15,6 +16,7 @@ from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, 
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation import evaluate as measure
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
+from tondo.training.package.arrays import Floats
 from tondo.training.package.baseline import text_bins
 from tondo.training.package.columns import (
     category_sizes,
@@ -24,6 +26,7 @@ from tondo.training.package.columns import (
     text_outputs,
 )
 from tondo.training.package.package import compiler_for
+from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, Report
 from tondo.training.retrieval import item_places, items_of, judged
 from tondo.training.spine import not_learnable
@@ -74,9 +77,20 @@ def _refit(context: RunContext, dataset: Dataset, first: FittedModel) -> FittedM
     return replace(
         second,
         curve=first.curve,
+        before_refit=_validation_scores(first, dataset),
         seconds=first.seconds + second.seconds,
         attempts=first.attempts + second.attempts - 1,
     )
+
+
+def _validation_scores(fitted: FittedModel, dataset: Dataset) -> Floats | None:
+    """None for retrieval, whose scores need a package."""
+    if dataset.answer.kind == "retrieval":
+        return None
+    with TemporaryDirectory() as folder:
+        Path(folder, FILES[fitted.framework]).write_bytes(fitted.model)
+        runtime = open_runtime(fitted.framework, Path(folder), dataset.answer)
+        return runtime.predict(dataset.validate.matrix)
 
 
 def fit(context: RunContext, dataset: Dataset) -> FittedModel:

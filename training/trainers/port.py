@@ -53,6 +53,7 @@ class FittedModel:
     computed any. ``from_disk`` says that the rows were too many for the memory of a worker.
     ``columns`` are what the model reads, if these are not the columns of the dataset. ``remark``
     says what people should know of it. ``files`` are those that were packed for a class.
+    ``before_refit`` has the scores of the validation rows by the model that had not learned them.
     """
 
     model: bytes
@@ -67,6 +68,7 @@ class FittedModel:
     columns: tuple[MatrixColumn, ...] = ()
     remark: str = ""
     files: PackedFiles | None = None
+    before_refit: Floats | None = None
 
 
 class Trainer(Protocol):
