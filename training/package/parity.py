@@ -34,24 +34,33 @@ def decide_parity(
     reproduce the library's scores, also on extreme rows. Otherwise their file is removed.
     """
     sizes = categories or [0] * samples.shape[1]
-    matrix, trees = hardened(samples, sizes), folder / FILES["trees"]
-    content = (folder / FILES[kind]).read_bytes()
+    trees, content = folder / FILES["trees"], (folder / FILES[kind]).read_bytes()
     try:
         if kind == "lightgbm":
             forest = lightgbm_trees.forest_of(content, sizes)
         else:
             forest = xgboost_trees.forest_of(read_ubjson(content), sizes)
-        trees.write_bytes(flatten(forest, matrix.shape[1]))
+        trees.write_bytes(flatten(forest, samples.shape[1]))
     except DamagedData as error:
         return Parity(kind, 0, None, error.what)
-    matrix = np.concatenate([matrix, _at_thresholds(forest, samples, sizes)])
-    native, scores = (open_runtime(each, folder).predict(matrix) for each in (kind, "trees"))
-    largest = difference(native, scores, forest.transform)
-    if largest <= TOLERANCE:
-        return Parity("trees", len(matrix), largest)
-    trees.unlink()
-    shown = largest if np.isfinite(largest) else None
-    return Parity(kind, len(matrix), shown, f"the arrays of its trees differ by {largest:.2g}")
+    native, arrays = (open_runtime(each, folder) for each in (kind, "trees"))
+
+    def compare(rows: Matrix) -> Parity:
+        largest = difference(native.predict(rows), arrays.predict(rows), forest.transform)
+        if largest <= TOLERANCE:
+            return Parity("trees", len(rows), largest)
+        shown = largest if np.isfinite(largest) else None
+        return Parity(kind, len(rows), shown, f"the arrays of its trees differ by {largest:.2g}")
+
+    # The result is part of a package's digest, so that of the further rows is only recorded if it
+    # fails. Otherwise versions of earlier releases could not be rebuilt.
+    parity = compare(hardened(samples, sizes, _HARD_ROWS))
+    further = np.concatenate([hardened(samples, sizes), _at_thresholds(forest, samples, sizes)])
+    if parity.served == "trees" and (stricter := compare(further)).served != "trees":
+        parity = stricter
+    if parity.served != "trees":
+        trees.unlink()
+    return parity
 
 
 def check_parity(
@@ -88,13 +97,13 @@ def difference(a: Floats, b: Floats, transform: str = "none") -> float:
     return float(np.max(np.abs(a - b) / size, initial=0.0))
 
 
-def hardened(samples: Matrix, categories: Sequence[int] = ()) -> Matrix:
-    """The samples, followed by rows with shuffled, missing and extreme values.
+def hardened(samples: Matrix, categories: Sequence[int] = (), count: int = 0) -> Matrix:
+    """The samples, followed by ``count`` rows with shuffled, missing and extreme values.
 
-    Columns with categories only have codes of those.
+    Columns with categories only have codes of those. By default, there are enough rows for all.
     """
     random = np.random.default_rng(0)
-    count = max([_HARD_ROWS, *(size + 1 for size in categories)])
+    count = count or max([_HARD_ROWS, *(size + 1 for size in categories)])
     rows = np.resize(samples, (count, samples.shape[1])).copy()
     for column in rows.T:
         random.shuffle(column)
