@@ -127,7 +127,8 @@ def choose(
         quantities.insert(0, label)
     histories = [*_own_histories(main, time, own, quantities), *related.histories]
     by = _split(main, outcome, time, subject, screening)
-    keys = {column for view in (*histories, *facts) for column in view.columns}
+    views: list[History | Facts] = [*histories, *facts]
+    keys = {column for view in views for column in view.columns}
     described = {column for view in facts for column in view.columns}
     if ahead:  # of the row itself, only what the user says is planned that early
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
