@@ -73,7 +73,7 @@ class LaidOut(Reader):
         kept = np.zeros(len(columns[0]), np.bool_)
         for column in values.values():
             kept |= column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
-        kept[list(extra)] = False
+        kept[[index for index, row in extra.items() if not row.is_kept]] = False
         numbers = None
         if not kept.all():
             values = {name: column.filter(pa.array(kept)) for name, column in values.items()}

@@ -89,7 +89,6 @@ def test_a_row_that_is_not_data_is_left_out_and_named(
         [HEADER, *LINES, ",,,500,2"],
         ["brand,town,fee", "Total,Metz,3", *["Esso,Lyon,4"] * 9, "Total,,5", "Esso,Lyon,4"],
         ["year,sex,n", *(f"{y},{s}" for y in range(2000, 2005) for s in ("f,2", "m,3", "Total,5"))],
-        ["company,staff", *(f"{name},70" for name in "ABCDEFG"), "Total,100"],
         ["town,x,y", *(f"{name},1,2" for name in "ABCDEFG"), "New York,,"],
         ["name,fee", "Ada,unknown", *(f"{name},1" for name in "ABCDEFG")],
         ["text,kind", *["a b c,x"] * 9, "Note: this is a text,x", "in total,y"],
