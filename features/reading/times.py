@@ -21,6 +21,7 @@ from tondo.features.reading.column import Column
 from tondo.features.reading.format import SERIAL, UNITS
 from tondo.features.reading.numbers import HINTS, strict_cast, tidy
 from tondo.features.reading.spelled_dates import PIVOT, respelled
+from tondo.features.reading.stamps import local_times_of_stamps
 
 Parts = dict[str, pa.Array]
 UTC = SCALARS["time"]
@@ -80,6 +81,8 @@ def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     present = numbers.drop_null().to_numpy(zero_copy_only=False)
     if column.format.dates == SERIAL and len(present) and np.median(present) < _LAST_SERIAL:
         return _of_serials(column, numbers)
+    if not column.format.unit and (local := local_times_of_stamps(column, numbers)) is not None:
+        return times_of_local(column, local)
     unit = column.format.unit or _unit_of(present)
     if unit is None and (written := _written_out(numbers)) is not None:
         if column.format.zone is None:

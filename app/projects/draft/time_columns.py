@@ -15,8 +15,9 @@ from tondo.app.projects.draft.findings import MOSTLY, Finding, Values
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.features.durations import DAY
 from tondo.features.reading.casts import cast_column
-from tondo.features.reading.column import BadColumn, Column
+from tondo.features.reading.column import BadColumn, Column, Unclear
 from tondo.features.reading.format import ORDERS, SERIAL, UNITS
+from tondo.features.reading.stamps import are_stamps
 from tondo.training.leaks import is_named_like_an_id
 
 _TURNED = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
@@ -168,14 +169,21 @@ def numbers_as_times(
     if is_required and column.format.unit:
         return Finding("time")
     is_written_out = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
+    stamps = are_stamps(numbers)
+    has_stamps = not column.format.unit and stamps.true_count == len(known)
+    is_written_out = is_written_out or has_stamps
     first, last = _RECENT_SECONDS
     is_recent = any(first * size <= low and high < last * size for size in UNITS.values())
     if not (is_written_out or is_recent or is_date):
         return None
     try:
         times = _micros(column, numbers.filter(pc.equal(numbers, numbers)))
-    except BadColumn:
-        return None
+    except BadColumn as error:
+        if not (has_stamps and isinstance(error, Unclear)):
+            return None
+        if is_time:
+            raise
+        return _unsure(name, "times")
     if is_time:
         return Finding("time")
     has_many_days = len(np.unique(times // DAY)) >= _FEWEST_DAYS
@@ -195,6 +203,8 @@ def odd_numbers(numbers: pa.Array) -> pa.Array:
         texts = distinct.cast(pa.string())
         days = pc.strptime(texts, "%Y%m%d", "s", error_is_null=True)
         is_odd = pc.not_equal(pc.strftime(days, "%Y%m%d"), texts).fill_null(True)
+    if (stamps := are_stamps(distinct)).true_count:
+        is_odd = pc.invert(stamps)
     return distinct.filter(is_odd)
 
 

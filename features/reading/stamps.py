@@ -1,0 +1,124 @@
+"""Recognizes times written as digits only, such as 202503011230, among numbers since 1970."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.reading.column import Column
+from tondo.features.reading.spelled_dates import PIVOT
+
+Integers = npt.NDArray[np.int64]
+Mask = npt.NDArray[np.bool_]
+_EXACT = 2**53
+
+
+@dataclass(frozen=True, slots=True)
+class _Form:
+    """A layout of digits.
+
+    ``unit`` is the one in which such numbers are also times since 1970, if any. ``is_evident``
+    means that this is too unlikely to ask about. Years before ``first_year`` are not considered.
+    """
+
+    name: str
+    unit: str = ""
+    is_evident: bool = False
+    first_year: int = 1900
+
+    def read(self, numbers: Integers) -> tuple[Integers, Mask]:
+        """The local times in µs, and which of them are valid."""
+        digits, of_year = len(self.name), self.name.count("Y")
+        year, rest = np.divmod(numbers, 10 ** (digits - of_year))
+        if of_year == 2:
+            year = year + np.where(year < PIVOT, 2000, 1900)
+        rest, micros = np.divmod(rest * 10 ** (16 - digits + of_year), 10**6)
+        month, day, hour, minute, second = (rest // 100**n % 100 for n in range(4, -1, -1))
+        start = ((year - 1970) * 12 + month - 1).astype("datetime64[M]")
+        days = start.astype("datetime64[D]") + (day - 1)
+        is_valid = (numbers >= 10 ** (digits - 1)) & (numbers < 10**digits)
+        is_valid &= ((year >= self.first_year) & (year < 2200)) | (year == 9999)
+        is_valid &= (month >= 1) & (month <= 12) & (days.astype("datetime64[M]") == start)
+        is_valid &= (hour < 24) & (minute < 60) & (second < 60)
+        seconds = ((days.astype(np.int64) * 24 + hour) * 60 + minute) * 60 + second
+        return seconds * 10**6 + micros, is_valid
+
+
+_FORMS = (
+    _Form("YYYYMMDDhh", "s"),
+    _Form("YYMMDDhhmm", "s", first_year=2020),  # smaller numbers are today's seconds since 1970
+    _Form("YYYYMMDDhhmm", "ms", is_evident=True),  # as milliseconds, all would be in 1976
+    _Form("YYMMDDhhmmss", "ms"),
+    _Form("YYMMDDhhmmssfff", "us"),
+    _Form("YYYYMMDDhhmmssff", "us"),
+    _Form("YYYYMMDDhhmmssfff", is_evident=True),
+)
+
+
+def are_stamps(numbers: pa.Array) -> pa.Array:
+    """Which numbers have the layout that most of them have; none if there is no such layout."""
+    whole = _whole(numbers)
+    forms = _likely_forms(whole)
+    return pa.array(forms[0].read(whole)[1] if forms else np.zeros(len(whole), np.bool_))
+
+
+def local_times_of_stamps(column: Column, numbers: pa.Array) -> pa.Array | None:
+    """The local times that numbers spell out, or None if they do not.
+
+    Raises Unclear if the format does not say how to read them, and BadColumn for an invalid one.
+    """
+    whole = _whole(numbers)
+    if not (forms := _likely_forms(whole)):
+        return None
+    form, is_null = forms[0], numbers.is_null().to_numpy(zero_copy_only=False)
+    micros, is_valid = form.read(whole)
+    as_unit = f" If they count from 1970, use --times {form.unit}." if form.unit else ""
+    if len(bad := np.flatnonzero(~is_valid & ~is_null)):
+        why, hint = f"is not a time like the others ({form.name})", f"Correct it.{as_unit}"
+        raise column.bad_value(int(bad[0]), numbers[bad[0]].as_py(), why, hint)
+    row = int(np.argmax(is_valid))
+    if pa.types.is_floating(numbers.type) and whole[row] > _EXACT:
+        why = "has lost its last digits, because it is stored as a float"
+        raise column.bad_value(row, int(whole[row]), why, "Store the column as text or integers.")
+    if len(forms) > 1:
+        why = f"{whole[row]} can be read as {form.name} or as {forms[1].name}"
+        raise column.unclear(
+            row, why, f"If they are dates, write them like 2025-03-01T12:30.{as_unit}"
+        )
+    is_decided = form.is_evident or column.format.dates == "year-first"
+    if not is_decided or column.format.zone is None:
+        options = [] if is_decided else ["--dates year-first"]
+        options += [] if column.format.zone else ["their zone, such as --times UTC"]
+        doubt = "but may count from 1970" if form.unit else "without a time zone"
+        hint = f"To read them as {form.name}, add {' and '.join(options)}.{as_unit}"
+        raise column.unclear(row, f"{whole[row]} looks like {form.name}, {doubt}", hint)
+    return pa.array(micros, pa.timestamp("us"), mask=is_null)
+
+
+def _whole(numbers: pa.Array) -> Integers:
+    """The numbers as integers; 0 for those that are missing, fractional or too large."""
+    values = pc.fill_null(numbers, 0).to_numpy(zero_copy_only=False)
+    if values.dtype.kind == "f":
+        values = np.where((np.floor(values) == values) & (np.abs(values) < 1e18), values, 0)
+    return np.asarray(values, np.int64)
+
+
+def _likely_forms(numbers: Integers) -> list[_Form]:
+    """The layouts that fit most numbers. One mistake must not turn the others into other times."""
+    sample = numbers[numbers != 0]
+    sample = np.unique(sample[:: len(sample) // 1_000 + 1])
+    if not len(sample):
+        return []
+    digits = len(str(sample[len(sample) // 2]))
+    counts = {form: form.read(sample)[1].sum() for form in _FORMS if len(form.name) == digits}
+    most = max(counts.values(), default=0)
+    if most <= len(sample) / 2:
+        return []
+    forms = [form for form, count in counts.items() if count == most]
+    if len(forms) > 1:  # rows outside of the sample may decide
+        forms = [form for form in forms if form.read(numbers[numbers != 0])[1].all()] or forms
+    return forms
