@@ -90,6 +90,7 @@ def log_loss_of_classes(label: Floats, score: Floats) -> float:
     """The mean negative logarithm of the probability of the actual class; 0 for an unknown one."""
     place = label.astype(np.int64)
     actual = np.take_along_axis(score, np.maximum(place, 0)[:, None], axis=1)[:, 0]
+    actual = actual / np.maximum(score.sum(axis=1), 1)  # rounding up must not lower the loss
     return float(-np.mean(np.log(np.clip(np.where(place < 0, 0.0, actual), _TINY, 1))))
 
 

@@ -117,7 +117,7 @@ class LoadedModel:
     trouble: Callable[[], str] = str
     check: Check | None = None
     checks_scores: bool = False
-    """Whether a request fails if a probability is NaN or not between 0 and 1."""
+    """Whether a request fails if a probability is NaN, not in [0, 1], or classes do not add up."""
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
         """The runtime's scores of a matrix. Raises CodeFailed for an invalid probability."""

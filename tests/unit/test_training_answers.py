@@ -91,8 +91,22 @@ def test_what_is_no_probability_is_refused(kind: str, scores: list[float]) -> No
     answer = Answer(kind, ("a", "b") if kind == "classes" else ())
     with pytest.raises(DamagedData, match="is not a probability"):
         answer.check(np.array(scores))
-    answer.check(np.array([0.0, 1.0 + 1e-9]))
+    answer.check(np.array([[0.0, 1.0 + 1e-9]]))
     Answer("value").check(np.array(scores))
+
+
+@pytest.mark.parametrize("rows", [1, 500])
+@pytest.mark.parametrize(("last", "total"), [([0.7, 0.8, 0.6], "2.1"), ([0.2, 0.1, 0.1], "0.4")])
+def test_class_probabilities_add_up_to_one(rows: int, last: list[float], total: str) -> None:
+    """Training and serving both find a single wrong row, and allow rounded probabilities."""
+    answer, scores = Answer("classes", ("a", "b", "c")), np.full((rows, 3), 0.33)
+    answer.check(scores)
+    assert not answer.why_invalid(scores)
+    scores[-1] = last
+    with pytest.raises(DamagedData, match=f"add up to {total}, not 1"):
+        answer.check(scores)
+    assert f"add up to {total}, not 1" in answer.why_invalid(scores)
+    Answer("values", answer.names).check(scores)
 
 
 def test_a_model_that_returns_log_odds_is_not_registered(tmp_path: Path) -> None:

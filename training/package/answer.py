@@ -23,6 +23,8 @@ EMBEDDING = "embedding"
 KINDS = (*SINGLE, *NAMED, EMBEDDING)
 _LOWEST, _HIGHEST = -1e-6, 1 + 1e-6
 """The range of a probability, with room for rounding."""
+_SUM_ERROR = 0.011
+"""How far from 1 the probabilities of the classes may add up, as when rounded to two digits."""
 _FEW = 64
 PREDICTION = "prediction"
 """The name of the answers in tables and tensors."""
@@ -61,6 +63,11 @@ class Answer:
         """Raises DamagedData for scores that are not what the answer promises: probabilities."""
         wrong = self._first_invalid(scores)
         if wrong is None:
+            if why := self._why_not_normalized(scores):
+                raise DamagedData(
+                    f"the model answers {why}",
+                    "Divide each row by its sum, in a class for custom_model if it is a file.",
+                )
             return
         hint = (
             "If these are log-odds, let the model return probabilities: in XGBoost, with the "
@@ -71,9 +78,22 @@ class Answer:
         raise DamagedData(f"the model answers {wrong:.4g}, which is not a probability", hint)
 
     def why_invalid(self, scores: Floats) -> str:
-        """Names a score that should be a probability but is not, such as NaN; "" if none is."""
+        """Why scores that should be probabilities are not, such as a NaN; "" if they are."""
         wrong = self._first_invalid(scores)
-        return "" if wrong is None else f"predict returned {wrong:.4g}, not a probability"
+        if wrong is not None:
+            return f"predict returned {wrong:.4g}, not a probability"
+        why = self._why_not_normalized(scores)
+        return why and f"predict returned {why}"
+
+    def _why_not_normalized(self, scores: Floats) -> str:
+        if self.kind != "classes" or self.is_single:
+            return ""
+        if scores.size > _FEW:
+            scores = scores[np.abs(scores.sum(axis=1) - 1) > _SUM_ERROR][:1]
+        for total in map(sum, scores.tolist()):
+            if abs(total - 1) > _SUM_ERROR:
+                return f"class probabilities that add up to {total:.4g}, not 1"
+        return ""
 
     def _first_invalid(self, scores: Floats) -> float | None:
         if self.kind not in ("probability", "classes"):
