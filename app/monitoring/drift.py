@@ -385,5 +385,7 @@ def _column(feature: FeatureDrift) -> Data:
         "rows": feature.rows,
         "outside": feature.outside,
         "outsideThreshold": feature.outside_threshold,
+        "commonestNew": feature.commonest,
+        "commonestNewThreshold": feature.commonest_threshold,
         "novelty": feature.novelty,
     }

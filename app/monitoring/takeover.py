@@ -88,7 +88,8 @@ def _drifted(platform: Platform, package: Package, requests: pa.Table) -> list[F
         share = counting[column] / rows.num_rows
         counts = tuple(round(count * share) for count in values.counts)
         missing, outside = round(values.missing * share), int(values.outside * share)
-        seen[name] = replace(values, counts=counts, missing=missing, outside=outside)
+        scaled = replace(values, counts=counts, missing=missing, outside=outside)
+        seen[name] = replace(scaled, commonest=int((values.commonest or 0) * share))
     return list(check(learned, seen, _POLICY).drifted)
 
 

@@ -7,7 +7,8 @@ both. The usual rule "PSI > 0.1" would raise false alarms in 85 % of cases with 
 minimum effect prevents alerts on irrelevant differences in very large windows.
 
 The outer bins are open, so PSI cannot tell a large value from one that training never had. A
-separate test counts the values beyond the training range, and the categories that are new.
+separate test counts the values beyond the training range, and the categories that are new. Where
+rare categories are new all the time, another looks for a single new one that is frequent.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ class Histogram:
     """``counts[i]`` values are in ``(edges[i-1], edges[i]]``. Nulls and NaN are ``missing``.
 
     ``outside`` of the counted values are not in ``(limits[0], limits[1]]``; see ``Bins``.
+    ``commonest`` of them are the most frequent unknown text; None if texts were not told apart.
     """
 
     edges: tuple[float, ...]
@@ -38,6 +40,7 @@ class Histogram:
     limits: tuple[float, float] | None = None
     outside: int = 0
     has_texts: bool = False
+    commonest: int | None = None
 
     def __post_init__(self) -> None:
         if len(self.counts) != len(self.edges) + 1:
@@ -61,14 +64,17 @@ class Histogram:
             raise BadInput("histograms with different edges cannot be merged")
         counts = tuple(a + b for a, b in zip(self.counts, other.counts, strict=True))
         missing, outside = self.missing + other.missing, self.outside + other.outside
-        return replace(self, counts=counts, missing=missing, outside=outside)
+        return replace(self, counts=counts, missing=missing, outside=outside, commonest=None)
 
     def count(self, values: NDArray[np.float64]) -> Histogram:
         """The histogram of other values, with the same edges and limits."""
-        counted, outside = histogram_of(values, self.edges), 0
+        counted, outside, commonest = histogram_of(values, self.edges), values[:0], None
         if self.limits is not None:
-            outside = int(((values <= self.limits[0]) | (values > self.limits[1])).sum())
-        return replace(self, counts=counted.counts, missing=counted.missing, outside=outside)
+            outside = values[(values <= self.limits[0]) | (values > self.limits[1])]
+        if self.has_texts:
+            commonest = int(np.unique(outside, return_counts=True)[1].max(initial=0))
+        histogram = replace(self, counts=counted.counts, missing=counted.missing)
+        return replace(histogram, outside=len(outside), commonest=commonest)
 
 
 def decile_edges(values: Sequence[float] | NDArray[np.float64]) -> tuple[float, ...]:
@@ -123,6 +129,7 @@ class FeatureDrift:
 
     ``outside`` is the share of its values, apart from missing ones, that training never had:
     numbers beyond the range, or new categories. It is None if the reference does not tell.
+    ``commonest`` is the share of the most frequent new category, if that is known.
     """
 
     feature: str
@@ -136,6 +143,8 @@ class FeatureDrift:
     outside: float | None = None
     outside_threshold: float = 1.0
     has_texts: bool = False
+    commonest: float | None = None
+    commonest_threshold: float = 1.0
 
     @property
     def name(self) -> str:
@@ -155,10 +164,12 @@ class FeatureDrift:
     @property
     def novelty(self) -> str:
         """Such as ``8% beyond the training range``; "" if there are few such values."""
-        if self.outside is None or self.outside <= self.outside_threshold:
-            return ""
-        what = "new categories" if self.has_texts else "beyond the training range"
-        return f"{100 * self.outside:.3g}% {what}"
+        if self.outside is not None and self.outside > self.outside_threshold:
+            what = "new categories" if self.has_texts else "beyond the training range"
+            return f"{100 * self.outside:.3g}% {what}"
+        if self.commonest is not None and self.commonest > self.commonest_threshold:
+            return f"{100 * self.commonest:.3g}% in one new category"
+        return ""
 
     @property
     def missing_moved(self) -> float:
@@ -201,7 +212,8 @@ def check_segments(
     pairs = [(segment, name) for segment, known in baselines.items() for name in known]
     ready = [(s, n) for s, n in pairs if _enough(windows.get(s, {}).get(n), policy)]
     # The checks of all features and segments share alpha, so it holds for the report (Bonferroni).
-    checks = sum(2 if baselines[s][n].limits is None else 3 for s, n in ready)
+    references = [baselines[segment][name] for segment, name in ready]
+    checks = sum(2 + (each.limits is not None) + each.has_texts for each in references)
     alpha = policy.alpha / max(1, checks)
     features = [
         _compare((name, segment), baselines[segment][name], windows[segment][name], alpha, policy)
@@ -263,6 +275,7 @@ def _enough(window: Histogram | None, policy: DriftPolicy) -> bool:
 def _compare(
     of: tuple[str, str], reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
 ) -> FeatureDrift:
+    commonest = window.commonest if reference.has_texts else None
     return FeatureDrift(
         feature=of[0],
         segment=of[1],
@@ -275,7 +288,28 @@ def _compare(
         outside=None if reference.limits is None else window.outside / max(1, window.present),
         outside_threshold=_outside_threshold(reference, window, alpha, policy.outside_floor),
         has_texts=reference.has_texts,
+        commonest=None if commonest is None else commonest / max(1, window.present),
+        commonest_threshold=_commonest_threshold(reference, window, alpha, policy.outside_floor),
     )
+
+
+def _commonest_threshold(
+    reference: Histogram, window: Histogram, alpha: float, floor: float
+) -> float:
+    """The share that any one unknown text exceeds by chance with at most ``alpha``."""
+    if not reference.has_texts or not reference.present or not window.present:
+        return 1.0
+    rows = reference.commonest or 0
+    expected = min(1.0, (rows + 3) / reference.present)
+    error = math.sqrt(1 / reference.present + 1 / window.present) / 2
+    # At most 1 / expected texts can be that frequent, and they share alpha.
+    return max(_by_chance(expected, error, alpha * expected), rows / reference.present + floor)
+
+
+def _by_chance(share: float, error: float, alpha: float) -> float:
+    """The upper bound of a share whose arcsine transform has this standard error."""
+    angle = math.asin(math.sqrt(share)) - NormalDist().inv_cdf(alpha) * error
+    return math.sin(min(angle, math.pi / 2)) ** 2
 
 
 def _outside_threshold(
@@ -293,9 +327,7 @@ def _outside_threshold(
     error = math.sqrt(1 / reference.present + 1 / window.present) / 2
     if reference.has_texts:  # its estimate counts the rows of rare texts in pairs
         error *= math.sqrt(2)
-    angle = math.asin(math.sqrt(expected)) + NormalDist().inv_cdf(1 - alpha) * error
-    chance = math.sin(min(angle, math.pi / 2)) ** 2
-    return max(chance, reference.outside / reference.present + floor)
+    return max(_by_chance(expected, error, alpha), reference.outside / reference.present + floor)
 
 
 def _missing_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:

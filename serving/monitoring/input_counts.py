@@ -121,13 +121,18 @@ def counted_histogram(reference: Histogram, counted: Sequence[int]) -> Histogram
     below, *counts, above = counted[: bins + 2]
     counts[0] += below
     counts[-1] += above
-    return replace(reference, counts=tuple(counts), missing=missing, outside=below + above)
+    return replace(
+        reference, counts=tuple(counts), missing=missing, outside=below + above, commonest=None
+    )
 
 
 def histogram_in(bins: Bins) -> Histogram:
     """A package's bins as a reference histogram."""
-    return Histogram(
-        bins.edges, bins.counts, bins.missing, bins.limits, bins.outside, bins.has_texts
+    histogram = Histogram(bins.edges, bins.counts, bins.missing, bins.limits, bins.outside)
+    return (
+        replace(histogram, has_texts=True, commonest=bins.commonest)
+        if bins.has_texts
+        else histogram
     )
 
 
@@ -147,9 +152,19 @@ def _narrowed(known: Mapping[str, Bins]) -> dict[str, Matrix]:
         with np.errstate(over="ignore"):
             narrow = wide.astype(np.float32)
             limits = np.array(bins.limits or (), np.float64).astype(np.float32)
-        if np.isfinite(narrow).all() and _is_fine(wide, narrow):
+            # Rounded up, the lower limit could exclude the smallest value.
+            limits[:1] = np.nextafter(limits[:1], np.float32(-np.inf))
+        if np.isfinite(narrow).all() and _is_fine(wide, narrow) and _shows_range(limits):
             narrowed[name] = np.concatenate([limits[:1], narrow, limits[1:]])
     return narrowed
+
+
+def _shows_range(limits: Matrix) -> bool:
+    """Whether float32 tells values beyond the limits from those within them."""
+    if not limits.size or not np.isfinite(limits).all():
+        return True
+    low, high = limits.tolist()
+    return bool(np.abs(limits).max() * np.finfo(np.float32).eps <= max(1, (high - low) / _FINE))
 
 
 def _is_fine(wide: NDArray[np.float64], narrow: Matrix) -> bool:

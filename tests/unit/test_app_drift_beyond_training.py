@@ -18,7 +18,7 @@ from tondo.app.control.input_ledger import Seen
 from tondo.app.control.specs import MonitorSpec
 from tondo.app.monitoring.drift import DriftResult, compare_counts, compare_rows
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, check
-from tondo.serving.monitoring.input_counts import histogram_in, watched_columns
+from tondo.serving.monitoring.input_counts import _narrowed, histogram_in, watched_columns
 from tondo.training.dataset import TrainingFrame
 from tondo.training.package import Package
 from tondo.training.package.baseline import Baseline, baseline_of, bins_of, text_bins, text_codes
@@ -66,6 +66,23 @@ CHANGES = {
     "a flag that was mostly set": [sometimes(p, always(1), always(0)) for p in (0.95, 0.5)],
     "a sentinel": [uniform(0, 90), sometimes(0.03, always(-999), uniform(0, 90))],
     "infinity": [uniform(0, 1), sometimes(0.03, always(np.inf), uniform(0, 1))],
+    "refunds among skewed amounts": [
+        lambda r, n: r.lognormal(2, 2, n),
+        lambda r, n: r.lognormal(2, 2, n) * r.choice([1, -1], n, p=[0.97, 0.03]),
+    ],
+    "values between the rest and an outlier": [
+        lambda r, n: np.append(r.uniform(10, 20, n - 2), [-1e5, 1e6]),
+        sometimes(0.03, always(300), uniform(10, 20)),
+    ],
+    "large numbers that lie close together": [
+        uniform(4e9, 4e9 + 30),
+        sometimes(0.03, always(4e9 + 40), uniform(4e9, 4e9 + 30)),
+    ],
+    "a large constant": [always(4e9), always(4e9 + 1)],
+    "one new text among many rare ones": [
+        lambda r, n: r.zipf(1.15, n).astype(str),
+        sometimes(0.03, lambda r, n: np.full(n, "web"), lambda r, n: r.zipf(1.15, n).astype(str)),
+    ],
     "a column with few values": [sometimes(0.1, uniform(0, u), always(np.nan)) for u in (1, 1.2)],
 }
 
@@ -86,6 +103,8 @@ STEADY: dict[str, Draw] = {
     "mostly zero": sometimes(0.03, lambda r, n: r.lognormal(0, 2, n), always(0)),
     "rare flag": sometimes(0.002, always(0), always(1)),
     "mostly missing": sometimes(0.1, lambda r, n: r.lognormal(0, 2, n), always(np.nan)),
+    "rare outliers": sometimes(0.003, uniform(1e3, 1e6), uniform(0, 1)),
+    "mostly unknown texts": lambda r, n: r.zipf(1.1, n).astype(str),
     "long tail of texts": lambda r, n: r.zipf(1.5, n).astype(str),
     "more texts than categories": lambda r, n: r.integers(0, 150, n).astype(str),
 }
@@ -96,7 +115,7 @@ STEADY: dict[str, Draw] = {
 def test_the_training_distribution_raises_few_alarms(name: str) -> None:
     """At most 1% of the reports, whether the training set or the window is larger."""
     random, draw = np.random.default_rng(3), STEADY[name]
-    sizes = [(200, 5_000), (5_000, 100), (1_000, 1_000), (300, 300)] * 150
+    sizes = [(200, 5_000), (5_000, 100), (1_000, 1_000), (300, 300)] * 300
     alarms = sum(compared(draw(random, n), draw(random, m)).drifted for n, m in sizes)
     assert alarms <= 0.01 * len(sizes)
 
@@ -147,7 +166,17 @@ def test_replicas_count_the_same(package: Package) -> None:
     watched = watched_columns(manifest.columns, package.baseline(), manifest.answer)
     seen = Seen(0, 1, dict(zip(watched.edges, watched.counts(matrix, scores), strict=True)))
     assert seen.rows == 1_000
-    assert compare_counts(package, seen, SPEC) == compare_rows(package, rows, SPEC)
+    counted, read = compare_counts(package, seen, SPEC), compare_rows(package, rows, SPEC)
+    assert counted is not None
+    assert counted.features == tuple(replace(each, commonest=None) for each in read.features)
+
+
+@pytest.mark.parametrize(("value", "is_counted"), [(0.1, True), (5e6 + 2, True), (4e9, False)])
+def test_replicas_only_count_what_float32_can_show(value: float, is_counted: bool) -> None:
+    """A monitor reads the other columns from the log, where they are exact."""
+    edges = _narrowed({"x": bins_of([value] * 50)})
+    assert ("x" in edges) == is_counted
+    assert all(low < np.float32(value) <= high for low, high in edges.values())
 
 
 def test_the_category_for_other_texts_is_no_known_one() -> None:

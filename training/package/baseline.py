@@ -5,6 +5,7 @@ The edges are quantiles of the training data. Bin ``i`` holds ``(edges[i-1], edg
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any
@@ -23,10 +24,12 @@ _RARE = 0.01
 """Texts with a smaller share of the rows have no bin of their own."""
 _FEWEST = 20
 """The fewest values for a bin of their own. Texts with fewer are frequent only by luck."""
-_MARGIN = 0.02
-"""Values that exceed the range by less than this share of its width count as within it."""
+_MARGIN = 0.04
+"""Each end of the range is extended by this share of its distance from the median."""
 _PRECISION = 1e-6
-"""Replicas count float32 values, which are off by less than this."""
+"""Smaller relative differences are rounding errors, unless they tell whole numbers apart."""
+_OUTLIERS, _GAP = 0.005, 2
+"""The largest share of outliers at each end, and their distance in ranges of the other values."""
 _LARGEST = float(np.finfo(np.float64).max)
 Limits = tuple[float, float]
 
@@ -37,8 +40,8 @@ class Bins:
 
     Values that are not in ``(limits[0], limits[1]]`` are unlike any in training: numbers beyond its
     range, or, if it ``has_texts``, the code of unknown texts. ``outside`` of the counted values
-    would be like that if they were new. Packages of earlier releases have no limits, and count
-    unknown texts as missing.
+    would be like that if they were new, and ``commonest`` have the most frequent unknown text.
+    Packages of earlier releases have no limits, and count unknown texts as missing.
     """
 
     edges: tuple[float, ...]
@@ -47,6 +50,7 @@ class Bins:
     limits: Limits | None = None
     outside: int = 0
     has_texts: bool = False
+    commonest: int = 0
 
     @property
     def missing_rate(self) -> float:
@@ -88,20 +92,38 @@ def _bins(data: Mapping[str, Any]) -> Bins:
     bins = Bins(tuple(data["edges"]), tuple(data["counts"]), data["missing"])
     if (limits := data.get("limits")) is None:
         return bins
-    return replace(bins, limits=tuple(limits), outside=data["outside"], has_texts=data["has_texts"])
+    bins = replace(bins, limits=tuple(limits), outside=data["outside"], has_texts=data["has_texts"])
+    return replace(bins, commonest=data.get("commonest", bins.outside if bins.has_texts else 0))
 
 
 def bins_of(values: npt.ArrayLike) -> Bins:
     """A histogram of numbers with their range, and at most ten bins of which none is empty."""
     array = np.asarray(values, dtype=np.float64)
     present = array[~np.isnan(array)]
-    finite = present[np.isfinite(present)]
-    edges = _edges(finite) if finite.size else np.empty(0)
+    usual = _without_outliers(np.sort(present[np.isfinite(present)]))
+    edges = _edges(usual) if usual.size else np.empty(0)
     counts = np.bincount(np.searchsorted(edges, present), minlength=len(edges) + 1)
     bins = Bins(tuple(edges.tolist()), tuple(counts.tolist()), len(array) - len(present))
-    if not finite.size:
+    if not usual.size:
         return bins
-    return replace(bins, limits=_limits(finite), outside=len(present) - len(finite))
+    return replace(bins, limits=_limits(usual), outside=len(present) - len(usual))
+
+
+def _without_outliers(ordered: Floats) -> Floats:
+    """Leaves out the few values beyond a wide gap, since the range would hide all within it."""
+    most = int(_OUTLIERS * len(ordered))
+    if not most:
+        return ordered
+
+    def largest(values: Floats) -> int:
+        """How many of the largest values are outliers."""
+        tail = values[-most - 1 :]
+        with np.errstate(over="ignore"):
+            ranges = tail[:-1] - values[most]
+            gaps = np.flatnonzero((ranges > 0) & (np.diff(tail) > _GAP * ranges))
+        return most - int(gaps[0]) if gaps.size else 0
+
+    return ordered[largest(-ordered[::-1]) : len(ordered) - largest(ordered)]
 
 
 def _edges(values: Floats) -> Floats:
@@ -125,11 +147,14 @@ def _edges(values: Floats) -> Floats:
     return np.array(sorted(edges), np.float64)
 
 
-def _limits(values: Floats) -> Limits:
-    low, high = float(values.min()), float(values.max())
-    rounding = _PRECISION * max(abs(low), abs(high), _PRECISION)
-    margin = max(_MARGIN * high - _MARGIN * low, rounding)
-    return max(low - margin, -_LARGEST), min(high + margin, _LARGEST)
+def _limits(ordered: Floats) -> Limits:
+    """The range with a margin at each end, which does not reach numbers of the other sign."""
+    low, median, high = ordered[[0, len(ordered) // 2, -1]].tolist()
+    rounding = min(_PRECISION * max(abs(low), abs(high), _PRECISION), 0.5)
+    below = min(_MARGIN * median - _MARGIN * low, low if low >= 0 else math.inf)
+    above = min(_MARGIN * high - _MARGIN * median, -high if high <= 0 else math.inf)
+    first = min(low - max(below, rounding), math.nextafter(low, -math.inf))
+    return max(first, -_LARGEST), min(high + max(above, rounding), _LARGEST)
 
 
 def text_bins(
@@ -137,7 +162,7 @@ def text_bins(
 ) -> Bins:
     """A histogram of texts, in which unknown ones are not missing but outside its limits."""
     known, codes = _known(categories), text_codes(texts, categories)
-    bins = category_bins(codes)
+    bins = category_bins(np.minimum(codes, len(known)))
     if edges is not None:
         counts = np.bincount(np.searchsorted(edges, codes[~np.isnan(codes)]), None, len(edges) + 1)
         bins = replace(bins, edges=edges, counts=tuple(counts.tolist()))
@@ -148,14 +173,15 @@ def text_bins(
     # made it into the categories would be unknown. New rows have that many more unknown texts.
     cutoff = min(rows[~is_known].max(initial=1), rows[is_known].min(initial=len(texts)))
     outside = int(rows[~is_known | (rows <= cutoff + 1)].sum())
-    return replace(bins, limits=(-0.5, len(known) - 0.5), outside=outside, has_texts=True)
+    limits, commonest = (-0.5, len(known) - 0.5), int(rows[~is_known].max(initial=0))
+    return replace(bins, limits=limits, outside=outside, has_texts=True, commonest=commonest)
 
 
 def text_codes(texts: pa.ChunkedArray, categories: tuple[str, ...]) -> Floats:
-    """The index of each text among the categories; one more than the last for an unknown text."""
-    known = _known(categories)
-    codes = pc.index_in(texts, pa.array(known, texts.type)).fill_null(len(known))
-    return as_floats(pc.if_else(pc.is_valid(texts), codes, None))
+    """The index of each text among the categories; each unknown text has its own after these."""
+    known, distinct = pa.array(_known(categories), texts.type), pc.unique(texts).drop_null()
+    unknown = distinct.filter(pc.invert(pc.is_in(distinct, known)))
+    return as_floats(pc.index_in(texts, pa.concat_arrays([known, unknown])))
 
 
 def _known(categories: tuple[str, ...]) -> tuple[str, ...]:

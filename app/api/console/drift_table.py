@@ -56,5 +56,6 @@ def drift_table(results: Sequence[Data], segment: str) -> Data:
 def _strength(column: Data | None) -> float | None:
     if column is None:
         return None
-    pairs = ((column.get(name), column.get(f"{name}Threshold")) for name in ("psi", "outside"))
+    names = ("psi", "outside", "commonestNew")
+    pairs = ((column.get(name), column.get(f"{name}Threshold")) for name in names)
     return max((float(value / limit) for value, limit in pairs if value and limit), default=0.0)
