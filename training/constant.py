@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
+import numpy.typing as npt
 
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
@@ -13,6 +14,7 @@ from tondo.training.metrics import Outcomes, levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.paired import Predictions, advantage, chance_margin, groups_of
+from tondo.training.training_rows import combined, recency_weights
 
 _LEVEL = 0.05
 """How often a useless model may appear to be better than a constant beyond doubt."""
@@ -36,7 +38,8 @@ def check_against_constant(
 ) -> ConstantCheck:
     """Compares a model's primary metric on the test rows with that of the best known constant.
 
-    The constant is fitted to the training rows, or to the validation rows if that is better.
+    The constant is fitted to the training rows, to the validation rows, or to the rows and weights
+    that the model has learned from, whichever is best.
     ``test`` has the model's scores. Those of the ``validation`` rows are only computed if the test
     rows alone do not rule out chance. They are None if the model has learned those rows.
     """
@@ -46,9 +49,9 @@ def check_against_constant(
     if value is None or not np.isfinite(test).any() or not np.isfinite(value):
         return ConstantCheck()  # the gates give the reason
 
-    def constant(fitted: Split, splits: Sequence[Split]) -> Predictions:
-        scores = [constant_scores(answer, metric, fitted.label, each.label) for each in splits]
-        return _predictions(answer, splits, np.concatenate(scores))
+    def constant(fitted: Split, scored: Split, *, is_weighted: bool = False) -> Floats:
+        weights = recency_weights(model, fitted) if is_weighted else None
+        return constant_scores(answer, metric, fitted.label, scored.label, weights)
 
     def lead(predictions: Predictions, other: Predictions) -> float:
         return advantage(metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0)
@@ -56,7 +59,10 @@ def check_against_constant(
     def is_beyond_chance(predictions: Predictions, other: Predictions, groups: Ints) -> bool:
         return lead(predictions, other) > chance_margin(metric, predictions, other, groups, _LEVEL)
 
-    constants = [constant(fitted, [dataset.test]) for fitted in (dataset.train, dataset.validate)]
+    learned = combined(dataset.train, dataset.validate) if model.refit else dataset.train
+    alike = constant(learned, dataset.test, is_weighted=True)
+    plain = (constant(fitted, dataset.test) for fitted in (dataset.train, dataset.validate))
+    constants = [_predictions(answer, [dataset.test], scores) for scores in (*plain, alike)]
     theirs = min(constants, key=lambda each: lead(ours, each))
     bound = theirs.metric(metric) or 0.0
     if lead(ours, theirs) <= _ROUNDING * abs(bound):
@@ -70,9 +76,10 @@ def check_against_constant(
         return ConstantCheck()
     splits = [dataset.validate, dataset.test]
     earlier = groups_of(model, dataset.validate.table)
+    before_refit = constant(dataset.train, dataset.validate, is_weighted=True)
     if (unseen := validation()) is not None and is_beyond_chance(
         _predictions(answer, splits, np.concatenate([unseen, test])),
-        constant(dataset.train, splits),
+        _predictions(answer, splits, np.concatenate([before_refit, alike])),
         np.concatenate([earlier + groups.max() + 1, groups]),
     ):
         return ConstantCheck()
@@ -82,26 +89,38 @@ def check_against_constant(
     )
 
 
-def constant_scores(answer: Answer, metric: str, fitted: Floats, labels: Floats) -> Floats:
+def constant_scores(
+    answer: Answer, metric: str, fitted: Floats, labels: Floats, weights: Floats | None = None
+) -> Floats:
     """The scores for rows with ``labels`` of the constant that is best for the ``fitted`` labels.
 
     For retrieval, that is one list for all queries, with the most popular items first.
     """
     if answer.kind == "retrieval":
-        return _popularity_ranks(fitted, labels)
+        return _popularity_ranks(fitted, labels, weights)
     if answer.kind == "classes":
-        counts = np.bincount(fitted[fitted >= 0].astype(np.int64), minlength=len(answer.names))
+        # Classes that training does not have are -1.
+        counts = np.bincount(fitted.astype(np.int64) + 1, weights, len(answer.names) + 1)[1:]
         value = (counts + 0.5) / (counts + 0.5).sum()  # so that no class is impossible
     elif answer.kind == "quantiles":
-        value = np.quantile(fitted, levels(answer))
+        value = _quantiles(fitted, levels(answer), weights)
+    elif metric == "mae":
+        value = _quantiles(fitted, [0.5], weights)[0]
     else:
-        value = np.median(fitted, axis=0) if metric == "mae" else fitted.mean(axis=0)
+        value = np.average(fitted, axis=0, weights=weights)
     return np.full(answer.shape(len(labels)), value, np.float64)
 
 
-def _popularity_ranks(fitted: Floats, labels: Floats) -> Floats:
+def _quantiles(values: Floats, shares: npt.ArrayLike, weights: Floats | None) -> Floats:
+    at = np.asarray(shares, np.float64)
+    if weights is None:
+        return np.asarray(np.quantile(values, at, axis=0))
+    return np.asarray(np.quantile(values, at, axis=0, weights=weights, method="inverted_cdf"))
+
+
+def _popularity_ranks(fitted: Floats, labels: Floats, weights: Floats | None) -> Floats:
     items, indexes = np.unique(np.concatenate([fitted, labels]), return_inverse=True)
-    counts = np.bincount(indexes[: len(fitted)], minlength=len(items))
+    counts = np.bincount(indexes[: len(fitted)], weights, minlength=len(items))
     ranks = np.argsort(np.argsort(-counts, kind="stable"))
     return ranks[indexes[len(fitted) :]].astype(np.float64)
 

@@ -54,6 +54,16 @@ def test_the_model_is_the_weighted_mean_of_its_rows(tmp_path, framework, refit, 
     assert (result.evaluation.value("mae", "validate") is None) == refit
 
 
+@pytest.mark.parametrize(("refit", "half_life"), [(False, hours(1)), (True, hours(1))])
+def test_the_constant_has_the_same_rows_and_weights(tmp_path, refit, half_life):
+    """A recent mean beats the plain means of a rising label, but is a constant all the same."""
+    result = _run(tmp_path, refit=refit, half_life=half_life, metric="rmse", rounds=2)
+    assert isinstance(result.decision, Hold)
+    weights = 0.5 ** (AGE[:800] / 60)
+    best = np.average(LABELS[:800], weights=weights) if refit else LABELS[600:800].mean()
+    assert f"than the {np.sqrt(np.mean((LABELS[800:] - best) ** 2)):.4f} of" in result.decision.why
+
+
 def test_the_lineage_restores_both_settings(tmp_path):
     """A rebuild applies the recorded parameters to the model's file."""
     parameters = _run(tmp_path, refit=True, half_life=hours(2)).version.lineage.parameters
