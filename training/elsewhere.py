@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.training.dataset import Dataset
@@ -36,3 +37,19 @@ def may_know(latest: datetime | None, dataset: Dataset, time: str) -> bool:
     rows = dataset.test.table
     first = pc.min(rows.column(time)).as_py() if time in rows.column_names else None
     return bool(first is None or first <= latest)
+
+
+def why_tested_on_learned(parameters: Mapping[str, Any], dataset: Dataset, time: str) -> str:
+    """Why the test rows are not new to a model by its importer's own account; "" otherwise."""
+    rows = dataset.test.table
+    if IMPORTED not in parameters or UNTIL not in parameters or time not in rows.column_names:
+        return ""
+    times, latest = rows.column(time), datetime.fromisoformat(parameters[UNTIL])
+    earlier = pc.sum(pc.less_equal(times, pa.scalar(latest))).as_py()
+    if not earlier:
+        return ""
+    return (
+        f"{parameters[IMPORTED]} may have learned from the test rows: {earlier:,} of {len(rows):,} "
+        f"are not later than its newest training row, {parameters[UNTIL]}; give the model a "
+        "TimeSplit whose test period begins after that, and import it again"
+    )

@@ -28,7 +28,7 @@ from tondo.training.comparison import (
 )
 from tondo.training.constant import check_against_constant
 from tondo.training.dataset import Dataset, TrainingFrame
-from tondo.training.elsewhere import IMPORTED, latest_row, may_know
+from tondo.training.elsewhere import IMPORTED, UNTIL, latest_row, may_know, why_tested_on_learned
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation_page import measured, page_numbers, write_numbers, write_page
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
@@ -233,7 +233,7 @@ def _gated(
         evaluation.numbers(),
         gates=model.gates,
         primary=model.metric,
-        unfit=_blind(dataset),
+        unfit=_blind(dataset) or why_tested_on_learned(model.parameters, dataset, model.spine.time),
         most_lost=inputs.most_lost,
     )
     decision = gate(
@@ -266,6 +266,9 @@ def _foreign(model: CanvasModel, dataset: Dataset) -> str:
     if not may_know(latest, dataset, model.spine.time):
         return ""
     what = f"{model.parameters[IMPORTED]} may have learned from the test rows"
+    if UNTIL in model.parameters:
+        why = why_tested_on_learned(model.parameters, dataset, model.spine.time)
+        return why or f"{what}, which have no times to compare with --learned-until"
     return f"{what}; if it has not, import it with --learned-until"
 
 

@@ -15,6 +15,7 @@ from tondo.training.leaks import TOO_GOOD, is_named_like_an_id, leak
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import feature_names, inputs_of
+from tondo.training.precision import lost_precision
 
 _ENOUGH_ROWS = 5_000
 _FEW_ROWS = 200
@@ -37,8 +38,14 @@ def _of_features(dataset: Dataset, package: Package) -> Iterator[str]:
     if dataset.answer.kind == "classes":
         outcome = (outcome == np.arange(len(dataset.answer.names))).astype(np.float64)
     asked = {request.view.name for request in dataset.plan.requests}
-    for name, place in zip(feature_names(package), inputs_of(package), strict=True):
-        yield from _of_values(name, {k: s.matrix[:, place] for k, s in splits.items()})
+    columns = package.manifest.columns
+    for name, place, column in zip(
+        feature_names(package), inputs_of(package), columns, strict=True
+    ):
+        if why := lost_precision(name, column, package.plan, [s.table for s in splits.values()]):
+            yield why
+        else:
+            yield from _of_values(name, {k: s.matrix[:, place] for k, s in splits.items()})
         values = train.matrix[some, place]
         # What is known of the past is right by construction, unless it is as good as the outcome.
         limit = TOO_GOOD if name.partition(":")[0] in asked else _SAME

@@ -1,0 +1,49 @@
+"""Finds columns whose values are too large for float32 to keep their differences."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.language.expressions import Col
+from tondo.features.plan import ServicePlan
+from tondo.training.package.columns import MatrixColumn, computed, narrowed, output_types
+
+_ENOUGH_ROWS = 20_000
+_MOST_ERROR = 0.02
+"""Rounding errors below this share of a column's spread hardly matter to a model."""
+
+
+def lost_precision(
+    name: str, column: MatrixColumn, plan: ServicePlan, splits: Sequence[pa.Table]
+) -> str:
+    """Says that float32 merges different values of a column in a split; "" if it hardly does."""
+    if column.categories is not None or column.tokenizer:
+        return ""
+    for rows in splits:
+        values = computed(column.expr, output_types(plan), rows.select(column.expr.names()))
+        values = (values if column.length is None else values.flatten()).drop_null()
+        if not pa.types.is_integer(values.type) and not pa.types.is_floating(values.type):
+            return ""
+        values = values.filter(pc.is_finite(values))
+        exact = np.asarray(values)[:: max(1, len(values) // _ENOUGH_ROWS)]
+        distinct = np.unique(exact)
+        kept = len(np.unique(narrowed(distinct.astype(np.float64))))
+        if kept == len(distinct):
+            continue
+        low, high = np.quantile(distinct, [0.05, 0.95], method="nearest").tolist()
+        error = min(abs(low), abs(high)) * float(np.finfo(np.float32).eps) / 2
+        is_noise = high - low < 1e-12 * abs(low) and pa.types.is_floating(values.type)
+        if error > _MOST_ERROR * (high - low) and not is_noise:
+            offset = f"{'-' if low > 0 else '+'} {abs(low)!r}"
+            is_feature = isinstance(column.expr, Col) and ":" in name and column.length is None
+            example = f'ref("{name}") {offset}' if is_feature else f"... {offset}"
+            return (
+                f"Models read {name} as float32, which loses its differences: {len(distinct):,} "
+                f"values become {kept:,}. Subtract an offset in its feature view or in the model's "
+                f"columns ({example}), and train again."
+            )
+    return ""
