@@ -30,7 +30,7 @@ def plain(number: Any) -> Any:
     """A duration as a plain ``int`` or ``float``; anything else as it is."""
     if isinstance(number, Duration):
         return int(number)
-    return float(number) if isinstance(number, ScaledDuration) else number
+    return float(number) if isinstance(number, ScaledDuration | DurationPower) else number
 
 
 def _with_unit(number: Any, unit: int = 1) -> Any:
@@ -53,13 +53,15 @@ def _sum(operation: _Operation, a: Any, b: Any) -> Any:
 def _product(operation: _Operation, a: Any, b: Any) -> Any:
     result = operation(plain(a), plain(b))
     length, factor = (a, b) if is_duration(a) else (b, a)
-    if is_duration(factor):
-        return result
+    if is_duration(factor):  # an integer is too large to pass for a number of seconds
+        return DurationPower(result) if isinstance(result, float) else result
     return _scaled(result, length, 1 / float(factor) if factor else 1)
 
 
 def _quotient(operation: _Operation, a: Any, b: Any) -> Any:
     result = operation(plain(a), plain(b))
+    if operation is operator.truediv and not is_duration(a) and 0 < abs(a) < SECOND:
+        return DurationPower(result)  # a larger number may be a length or a time in µs
     return result if is_duration(b) else _scaled(result, a, float(b))
 
 
@@ -155,6 +157,32 @@ class ScaledDuration(_Arithmetic, float):
         return self
 
 
+class DurationPower(float):
+    """A constant such as ``100 / hours(1)``, which expressions refuse: it is per microsecond."""
+
+    __slots__ = ()
+
+    def __mul__(self, other: Any) -> Any:
+        return (
+            self._kept(float(self) * plain(other), other)
+            if isinstance(other, Real)
+            else NotImplemented
+        )
+
+    __rmul__ = __mul__
+
+    def __truediv__(self, other: Any) -> Any:
+        return self._kept(float(self) / other, None)
+
+    def __neg__(self) -> DurationPower:
+        return DurationPower(-float(self))
+
+    @staticmethod
+    def _kept(result: Any, other: Any) -> Any:
+        is_power = isinstance(result, float) and not is_duration(other)
+        return DurationPower(result) if is_power else result
+
+
 def is_duration(value: Any) -> bool:
     """Whether it is a result of ``days()`` and the like, or of arithmetic with one."""
     return isinstance(value, _Arithmetic)
@@ -195,13 +223,18 @@ def _length(unit: str, count: int, size: int) -> Duration:
         raise DefinitionError(
             f"{unit}() was given a duration, not a number of {unit}", "Use that duration itself."
         )
-    if type(count) is not int:
+    if isinstance(count, bool) or not isinstance(count, Integral) or _is_timedelta(count):
         raise DefinitionError(
             f"{unit}({count!r}) is not a whole number of {unit}",
             "Use an int, if necessary of a smaller unit.",
         )
     _register_with_yaml()
-    return Duration(count * size)
+    return Duration(int(count) * size)
+
+
+def _is_timedelta(value: Any) -> bool:
+    """Whether it is NumPy's timedelta, which counts as an integer."""
+    return getattr(getattr(value, "dtype", None), "kind", "") == "m"
 
 
 @cache
@@ -210,7 +243,7 @@ def _register_with_yaml() -> None:
     import yaml
 
     for dumper in (yaml.representer.SafeRepresenter, yaml.SafeDumper, yaml.Dumper):
-        for kind in (Duration, ScaledDuration):
+        for kind in (Duration, ScaledDuration, DurationPower):
             dumper.add_representer(kind, lambda to, value: to.represent_data(plain(value)))
 
 

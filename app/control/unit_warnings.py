@@ -56,6 +56,11 @@ class UnitCheck:
             for name in {**applied, **planned}:
                 place = f"{address}: {name}"
                 yield from _confused(place, applied.get(name, []), planned.get(name, []))
+            for name in self._new.mixed(definition):
+                yield (
+                    f"{address}: {name} combines seconds with a value that seems to be in "
+                    "microseconds. If so, its values are wrong: divide that value by 1e6."
+                )
             for name, length in _lengths(definition):
                 if length > 1 and (length % MILLISECOND or lacks_unit(length)):
                     yield (
@@ -132,6 +137,13 @@ class _Definitions:
                 units.convert_all(definition.name, rules, tuple(rules))
                 return units.constants
         return {}
+
+    def mixed(self, definition: Any) -> list[str]:
+        """The features of a view that combine microseconds with seconds without a conversion."""
+        with suppress(DefinitionError):
+            if isinstance(definition, _View):
+                return sorted(self._units(definition, ()).mixed)
+        return []
 
     def converted(self, view: Any) -> Any:
         """The view as a service computes it."""

@@ -11,7 +11,13 @@ from zoneinfo import ZoneInfo
 import numpy as np
 
 from tondo.features.dtypes import DType, dtype_of
-from tondo.features.durations import ScaledDuration, from_timedelta, is_duration, plain
+from tondo.features.durations import (
+    DurationPower,
+    ScaledDuration,
+    from_timedelta,
+    is_duration,
+    plain,
+)
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.zones import check_zone
 
@@ -243,9 +249,10 @@ class Expr:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Col(Expr):
-    """A column of the source, or a request field."""
+    """A column of the source, or a request field. For ``is_new``, see ``Lit``."""
 
     name: str
+    is_new: bool = field(default=False, init=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -253,6 +260,7 @@ class Ref(Expr):
     """Another feature: ``feature`` of the same view, or ``view:feature``."""
 
     name: str
+    is_new: bool = field(default=False, init=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -290,12 +298,17 @@ class Call(Expr):
 
 def col(name: str) -> Expr:
     """A column of the source, or a field of the request."""
-    return Col(_named("col", name))
+    return _as_new(Col(_named("col", name)))
 
 
 def ref(name: str) -> Expr:
     """Another feature: ``feature`` of the same view, or ``view:feature`` in a request view."""
-    return Ref(_named("ref", name))
+    return _as_new(Ref(_named("ref", name)))
+
+
+def _as_new(node: Col | Ref) -> Expr:
+    object.__setattr__(node, "is_new", True)
+    return node
 
 
 def _named(kind: str, name: Any) -> str:
@@ -311,6 +324,12 @@ def query_time() -> Expr:
 
 def lit(value: Any) -> Lit:
     """A constant of the feature language. Raises DefinitionError for unsupported values."""
+    if isinstance(value, DurationPower):
+        raise DefinitionError(
+            "a constant is a number divided by a duration, or a product of durations",
+            "Apply each duration to the expression: rate * hours(1) > 100, not "
+            "rate > 100 / hours(1).",
+        )
     if isinstance(value, np.timedelta64):
         value = value.astype("timedelta64[us]")
     if isinstance(value, np.generic):

@@ -8,17 +8,17 @@ nothing else, so other definitions keep their fingerprints, and running it twice
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 from typing import TypeVar
 
 from tondo.features.aggregations import COUNTS, Aggregation
 from tondo.features.dtypes import DType
-from tondo.features.durations import HOUR, MILLISECOND, MINUTE, SECOND, duration, is_multiple
+from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, duration, is_multiple
 from tondo.features.errors import DefinitionError
 from tondo.features.language.derivation import located
-from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
+from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref, walk
 from tondo.features.language.scalar_functions import TIME_PARTS
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
@@ -35,10 +35,12 @@ class Kind(Enum):
     TIME = auto()
     LENGTH = auto()
     """A length of time in a known unit."""
+    POWER = auto()
+    """Any other power of a length of time, such as a rate."""
     COUNT = auto()
     """A number without a unit."""
     RATIO = auto()
-    """A difference of times divided by a duration."""
+    """A number in which lengths of time cancel, after one of them was converted."""
     CONSTANT = auto()
     UNKNOWN = auto()
     PENDING = auto()
@@ -49,12 +51,20 @@ class Kind(Enum):
 class Quantity:
     """What a value measures. For a length, ``unit`` is the µs that 1 stands for.
 
-    ``is_duration`` means that the length comes from ``days()`` or the like.
+    ``is_duration`` means that the length comes from ``days()`` or the like. ``power`` is the
+    exponent of time: -1 for a rate per ``unit``, where 0 is an unclear unit. For a ratio, ``unit``
+    is the factor that would have corrected it by hand.
     """
 
     kind: Kind
     unit: float = 0
     is_duration: bool = False
+    power: float = 1
+
+    @property
+    def has_unit(self) -> bool:
+        """Whether it is a length of time, or a power of one."""
+        return self.kind in (Kind.LENGTH, Kind.POWER)
 
     @property
     def needs_unit(self) -> bool:
@@ -96,6 +106,7 @@ class Units:
 
     ``features`` and ``measured`` say what other views' features and some columns measure.
     ``constants`` collects, by feature, the numbers that were combined with seconds.
+    ``mixed`` collects the features that still combine microseconds with seconds.
     """
 
     def __init__(
@@ -107,6 +118,7 @@ class Units:
         self._columns, self._measured = columns, measured or {}
         self.features = dict(features or {})
         self.constants: dict[str, list[Lit]] = {}
+        self.mixed: set[str] = set()
         self._feature = ""
 
     def convert(self, expr: Expr) -> Expr:
@@ -138,6 +150,8 @@ class Units:
             feature = replace(feature, of=of, condition=condition)
         if value is None or feature.kind in COUNTS:
             return feature, _COUNT
+        if feature.kind == "variance":
+            return feature, _raised(value.quantity, 2)
         return feature, value.quantity if feature.kind in _UNIT_OF_EVENTS else _UNKNOWN
 
     def _term(self, expr: Expr) -> _Term:
@@ -145,6 +159,8 @@ class Units:
             return _Term(expr, self._leaf(expr))
         if self._corrects_by_hand(expr):
             return _Term(expr, _COUNT)
+        if expr.op in ("mul", "div", "floordiv"):
+            return self._product(expr)
         terms = [self._term(arg) for arg in expr.args]
         if expr.op == "if":
             values, quantity = self._in_one_unit(terms[1:])
@@ -154,11 +170,7 @@ class Units:
         if expr.op in _SAME_UNIT or expr.op in _COMPARISONS:
             terms, quantity = self._in_one_unit(terms)
             return _Term(_with_args(expr, terms), quantity if expr.op in _SAME_UNIT else _COUNT)
-        if expr.op in ("div", "floordiv"):
-            terms, quantity = self._quotient(*terms)
-        else:
-            quantity = _product(*terms) if expr.op == "mul" else _result(expr, terms[0].quantity)
-        return _Term(_with_args(expr, terms), quantity)
+        return _Term(_with_args(expr, terms), _result(expr, terms[0].quantity))
 
     def _leaf(self, expr: Expr) -> Quantity:
         if isinstance(expr, DurationLit):
@@ -169,7 +181,7 @@ class Units:
             return self.features.get(expr.name, _PENDING)
         if not isinstance(expr, Col) or self._columns.get(expr.name) == "time":
             return _TIME
-        if expr.name not in self._columns:
+        if expr.name not in self._columns and not says_microseconds(expr.name):
             return _PENDING  # type checking reports the name
         by_name = _MICROSECONDS if says_microseconds(expr.name) else _UNKNOWN
         return self._measured.get(expr.name, by_name)
@@ -195,47 +207,110 @@ class Units:
             return terms, _TIME  # type checking refuses times that are mixed with numbers
         if Kind.PENDING in kinds:
             return terms, _PENDING
-        lengths = [term.quantity for term in terms if term.kind is Kind.LENGTH]
-        units = {length.unit for length in lengths}
+        lengths = [term.quantity for term in terms if term.quantity.has_unit]
+        units, powers = {q.unit for q in lengths}, {q.power for q in lengths}
         if any(length.needs_unit for length in lengths):
-            if kinds != {Kind.LENGTH} and units == {MILLISECOND}:
+            has_other = not kinds <= {Kind.LENGTH, Kind.POWER}
+            if has_other and units == {MILLISECOND}:
                 return terms, _UNKNOWN  # days(7) / 1000 names the other side's unit
-            if kinds != {Kind.LENGTH}:
+            if has_other or len(powers) > 1:
                 raise _unclear(terms)
             if len(units) == 1:
-                return terms, Quantity(Kind.LENGTH, units.pop(), is_duration=True)
-            if not all(q.unit == SECOND or (q.is_duration and q.unit == 1) for q in lengths):
-                raise _unclear(terms)
+                return terms, replace(lengths[0], is_duration=True)
+        if len(powers) > 1:
+            return terms, _UNKNOWN
+        if self._must_convert(terms):
             terms, units = [_in_seconds(term) for term in terms], {SECOND}
-        if units == {SECOND}:
-            self._note_constants(terms)
+        if units == {SECOND} and powers == {1}:
+            self._note_constants([term.expr for term in terms])
         if len(units) == 1:
-            return terms, Quantity(Kind.LENGTH, units.pop())
+            return terms, replace(lengths[0], unit=units.pop(), is_duration=False)
         if not kinds:
             return terms, _CONSTANT
         return terms, Quantity(kinds.pop()) if len(kinds) == 1 and not units else _UNKNOWN
 
-    def _quotient(self, a: _Term, b: _Term) -> tuple[list[_Term], Quantity]:
-        terms = [a, b]
-        if Kind.PENDING in (a.kind, b.kind):
-            return terms, _PENDING
-        if b.kind is Kind.LENGTH:
-            terms, _ = self._in_one_unit(terms)
-            if a.kind is not Kind.LENGTH:
-                return terms, _UNKNOWN
-            divisor = terms[1].quantity
-            is_converted = divisor.is_duration and divisor.unit == SECOND
-            return terms, Quantity(Kind.RATIO) if is_converted else _COUNT
-        if a.kind is not Kind.LENGTH:
-            return terms, _product(a, b, is_quotient=True)
-        if a.quantity.needs_unit and b.kind is Kind.UNKNOWN:
-            raise _unclear(terms)  # a ratio if the divisor is a length, else a shorter length
-        if a.quantity.unit == SECOND:
-            self._note_constants([b])
-        return terms, _rescaled(a.quantity, _number(b.expr) or 1)
+    def _must_convert(self, terms: Sequence[_Term]) -> bool:
+        """Whether microseconds meet seconds. Raises DefinitionError for other mixed durations."""
+        timed = [term for term in terms if term.quantity.has_unit]
+        units = {term.quantity.unit for term in timed}
+        has_duration = any(term.quantity.needs_unit for term in timed)
+        if units != {1, SECOND}:
+            if has_duration and len(units) > 1:
+                raise _unclear(terms)
+            return False
+        if has_duration or all(_is_new(term.expr) for term in timed):
+            return True
+        self.mixed.add(self._feature)
+        return False
 
-    def _note_constants(self, terms: list[_Term]) -> None:
-        for constant in (term.expr for term in terms):
+    def _product(self, call: Call) -> _Term:
+        """A product or quotient, whose factors are taken together so that order does not matter."""
+        factors = list(_factors(call, 1))
+        terms, signs = [self._term(expr) for expr, _ in factors], [sign for _, sign in factors]
+        if any(term.kind is Kind.PENDING for term in terms):
+            return _Term(_with_factors(call, iter(terms)), _PENDING)
+        if sum(term.quantity.has_unit for term in terms) < 2:
+            return self._in_pairs(call, iter(terms))
+        quantity = _as_duration(terms, signs)
+        if quantity is None:
+            terms, quantity = self._of_lengths(terms, signs)
+            self._note_factors(call, quantity)
+        return _Term(_with_factors(call, iter(terms)), quantity)
+
+    def _of_lengths(self, terms: list[_Term], signs: list[int]) -> tuple[list[_Term], Quantity]:
+        """The factors of a product of several lengths or rates in one unit, and its quantity."""
+        powers = {
+            term: term.quantity.power * sign
+            for term, sign in zip(terms, signs, strict=True)
+            if term.quantity.has_unit
+        }
+        durations = [term for term in powers if term.quantity.needs_unit]
+        if len({t.quantity.unit for t in durations}) == 1 and not sum(powers[t] for t in durations):
+            powers = {term: power for term, power in powers.items() if term not in durations}
+        power, units = sum(powers.values()), {term.quantity.unit for term in powers}
+        converted = [t for t in powers if t.quantity.is_duration and t.quantity.unit == SECOND]
+        if self._must_convert([*powers]):
+            converted += [term for term in powers if term.quantity.unit == 1]
+            terms, units = [_in_seconds(t) if t in powers else t for t in terms], {SECOND}
+        if not power:
+            by_hand = float(SECOND) ** -sum(powers[term] for term in converted)
+            return terms, _COUNT if by_hand == 1 else Quantity(Kind.RATIO, by_hand)
+        if len(units) > 1:
+            return terms, _UNKNOWN
+        unit = units.pop()
+        is_duration = unit < SECOND and any(term.quantity.is_duration for term in powers)
+        if is_duration and power < 0:
+            raise _unclear(terms)
+        return terms, _raised(Quantity(Kind.LENGTH, unit, is_duration), power)
+
+    def _in_pairs(self, call: Call, factors: Iterator[_Term]) -> _Term:
+        """A product with at most one length or rate among its factors."""
+        a, b = (
+            self._in_pairs(part, factors)
+            if (part := _part(call, arg)) is not None
+            else next(factors)
+            for arg in call.args
+        )
+        sign = 1 if call.op == "mul" else -1
+        by_duration = sign < 0 and b.quantity.needs_unit
+        if by_duration and self._in_one_unit([a, b])[1].kind is Kind.UNKNOWN:
+            return _Term(_with_args(call, [a, b]), _UNKNOWN)
+        if sign < 0 and a.quantity.needs_unit and b.kind is Kind.UNKNOWN:
+            raise _unclear([a, b])  # a ratio if the divisor is a length, else a shorter length
+        if sign < 0 and a.kind is Kind.LENGTH and a.quantity.unit == SECOND:
+            self._note_constants([b.expr])
+        self._note_factors(call, a.quantity if a.quantity.has_unit else _raised(b.quantity, sign))
+        return _Term(_with_args(call, [a, b]), _of_pair(a, b, sign))
+
+    def _note_factors(self, call: Call, timed: Quantity) -> None:
+        """Notes the numbers in a product that may be durations, and would cancel its seconds."""
+        if timed.has_unit and timed.unit == SECOND:
+            for constant, sign in _constants(call, 1):
+                if sign * timed.power < 0 and is_multiple(abs(_number(constant) or 0), MINUTE / 2):
+                    self._note_constants([constant])
+
+    def _note_constants(self, values: Sequence[Expr]) -> None:
+        for constant in values:
             if not isinstance(constant, Lit) or constant.dtype not in ("int", "float"):
                 continue
             self.constants.setdefault(self._feature, []).append(constant)
@@ -252,11 +327,71 @@ class Units:
 def _lost_its_unit(number: float) -> bool:
     """Whether a plain number of seconds must be a duration in µs, such as ``1.5 * days(1)``."""
     size = abs(number)
-    if not math.isfinite(size) or size == float(f"{size:.0e}") or size > 10**16:
-        return False  # 1e9 and the like stand for "never"
+    if not math.isfinite(size) or size > 10**16:
+        return False
+    is_half_minutes, digits = is_multiple(size, MINUTE / 2), f"{size:.0e}"
+    if size == float(digits) and (digits[0] == "1" or (size > 1e9 and not is_half_minutes)):
+        return False  # 1e6 converts a unit, and 5e9 stands for "never"
     if size >= 10**10:
         return is_multiple(size, MILLISECOND)
-    return isinstance(number, float) and is_multiple(size, MINUTE / 2)
+    is_fraction = size > 1e5 and is_multiple(size, SECOND / 20) and size % (DAY / SECOND) != 0
+    return isinstance(number, float) and (is_half_minutes or is_fraction)
+
+
+def _is_new(expr: Expr) -> bool:
+    """Whether it may be rewritten although it has no duration.
+
+    Stored definitions keep their values. What reads another view is resolved only once it is
+    stored, and must give the same values before.
+    """
+    names = (node for node in walk(expr) if isinstance(node, Col | Ref))
+    return all(node.is_new and not (isinstance(node, Ref) and ":" in node.name) for node in names)
+
+
+def _part(call: Call, arg: Expr) -> Call | None:
+    """The argument, if it continues the product. A constant, which may convert a unit, ends it."""
+    if not isinstance(arg, Call) or not {call.op, arg.op} <= {"mul", "div"}:
+        return None
+    return arg if all(_number(each) is None for each in (*call.args, *arg.args)) else None
+
+
+def _signed(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
+    return zip(call.args, (sign, sign if call.op == "mul" else -sign), strict=True)
+
+
+def _factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
+    """The factors of a product from left to right, with -1 for those that divide and else 1."""
+    for arg, own in _signed(call, sign):
+        yield from _factors(part, own) if (part := _part(call, arg)) is not None else [(arg, own)]
+
+
+def _constants(expr: Expr, sign: int) -> Iterator[tuple[Expr, int]]:
+    """The plain numbers among the factors of a product, at any depth."""
+    if isinstance(expr, Call) and expr.op in ("mul", "div", "floordiv"):
+        for arg, own in _signed(expr, sign):
+            yield from _constants(arg, own)
+    elif _number(expr) is not None:
+        yield expr, sign
+
+
+def _with_factors(call: Call, factors: Iterator[_Term]) -> Call:
+    terms = [
+        _Term(_with_factors(part, factors), _UNKNOWN)
+        if (part := _part(call, a)) is not None
+        else next(factors)
+        for a in call.args
+    ]
+    return _with_args(call, terms)
+
+
+def _as_duration(terms: Sequence[_Term], signs: Sequence[int]) -> Quantity | None:
+    """``(t1 - t2) * seconds(1)`` takes the difference as a number of seconds."""
+    if signs == [1, 1]:
+        for length, factor in (terms, terms[::-1]):
+            is_second = isinstance(factor.expr, DurationLit) and factor.expr.value == SECOND
+            if is_second and factor.quantity.unit == 1 and length.quantity == _SECONDS:
+                return factor.quantity
+    return None
 
 
 def _number(expr: Expr) -> float | None:
@@ -273,12 +408,12 @@ def _with_args(call: Call, terms: Sequence[_Term]) -> Call:
 
 
 def _in_seconds(term: _Term) -> _Term:
-    if not term.quantity.needs_unit:
+    if not term.quantity.has_unit or term.quantity.unit != 1:
         return term
     expr, seconds = term.expr, replace(term.quantity, unit=SECOND)
     if isinstance(expr, DurationLit) and isinstance(expr.value, int | float):
         return _Term(DurationLit(expr.value / SECOND, "float", SECOND), seconds)
-    return _Term(Call("div", (expr, Lit(float(SECOND), "float"))), seconds)
+    return _Term(Call("div", (expr, Lit(float(SECOND) ** seconds.power, "float"))), seconds)
 
 
 def _with_time(call: Call, a: _Term, b: _Term) -> _Term:
@@ -306,23 +441,20 @@ def _whole_microseconds(length: _Term) -> Expr:
     return Call("add", (expr, Lit(0.5, "float"))).floor().cast(int)
 
 
-def _product(a: _Term, b: _Term, *, is_quotient: bool = False) -> Quantity:
+def _of_pair(a: _Term, b: _Term, sign: int) -> Quantity:
+    """What ``a * b ** sign`` measures, if at most one of the two has a unit."""
     kinds = {a.kind, b.kind}
-    if Kind.PENDING in kinds:
-        return _PENDING
-    if Kind.RATIO in kinds and not is_quotient and SECOND in (_number(a.expr), _number(b.expr)):
-        raise DefinitionError(
-            "a difference of times is divided by a duration, and then multiplied by a million",
-            "Leave out the factor: the division already gives the true ratio. For microseconds, "
-            "multiply the difference itself by 1e6.",
-        )
-    lengths = [term for term in (a, b) if term.kind is Kind.LENGTH]
-    if len(lengths) == 1:
-        factor = _number((b if lengths[0] is a else a).expr)
-        return _rescaled(lengths[0].quantity, 1 / factor if factor else 1)
-    if lengths:  # (t1 - t2) * seconds(1) takes the difference as a number of seconds
-        durations = [term.quantity for term in lengths if term.quantity.needs_unit]
-        return durations[0] if len(durations) == 1 else _UNKNOWN
+    for term, own, other, others in ((a, 1, b, sign), (b, sign, a, 1)):
+        factor = float(_number(other.expr) or 1) ** others
+        if term.kind is Kind.RATIO and own > 0 and math.isclose(factor, term.quantity.unit or 1e6):
+            raise DefinitionError(
+                "lengths of time in different units cancel, and the result is then scaled as if "
+                "to convert between seconds and microseconds",
+                "Leave out the factor: the units are converted already. If it has another purpose, "
+                "apply it to one operand, as in col('bytes') / 1e6 / elapsed * hours(1).",
+            )
+        if term.quantity.has_unit:
+            return _rescaled(term.quantity, 1 / factor) if own > 0 else _raised(term.quantity, -1)
     if kinds == {Kind.CONSTANT}:
         return _CONSTANT
     return _UNKNOWN if Kind.UNKNOWN in kinds else _COUNT
@@ -330,6 +462,8 @@ def _product(a: _Term, b: _Term, *, is_quotient: bool = False) -> Quantity:
 
 def _rescaled(length: Quantity, divisor: float) -> Quantity:
     """The quantity after a division: by 2 it is half as long, by 3,600 it is in another unit."""
+    if length.kind is Kind.POWER:
+        return _rescaled_power(length, divisor)
     unit = length.unit * divisor
     for known in (1, MILLISECOND, SECOND, MINUTE):
         if math.isclose(unit, known):
@@ -338,12 +472,33 @@ def _rescaled(length: Quantity, divisor: float) -> Quantity:
     return replace(length, unit=unit) if is_multiple(unit, HOUR) or is_nanoseconds else length
 
 
+def _rescaled_power(quantity: Quantity, divisor: float) -> Quantity:
+    """A rate times 3,600 may be per hour, or 3,600 times as high: its unit is then unclear."""
+    unit = quantity.unit * abs(divisor) ** (1 / quantity.power)
+    if math.isclose(unit, quantity.unit):
+        return quantity
+    if quantity.unit == 1 and math.isclose(unit, SECOND):
+        return replace(quantity, unit=SECOND)
+    is_unit = math.isclose(unit, 1) or math.isclose(unit, MINUTE) or is_multiple(unit, HOUR)
+    return replace(quantity, unit=0) if is_unit else quantity
+
+
+def _raised(quantity: Quantity, exponent: float) -> Quantity:
+    """What a power of the quantity measures."""
+    power = quantity.power * exponent
+    if not quantity.has_unit or not power:
+        return _UNKNOWN
+    return replace(quantity, kind=Kind.LENGTH if power == 1 else Kind.POWER, power=power)
+
+
 def _result(call: Call, argument: Quantity) -> Quantity:
     """What the result of any other operation measures."""
     if call.op == "cast" and call.params[0] == "time":
         return _TIME
     if call.op == "cast" and argument.kind is Kind.TIME:
         return _MICROSECONDS if call.params[0] == "int" else _UNKNOWN
+    if call.op == "sqrt":
+        return _raised(argument, 0.5)
     if call.op in _UNIT_OF_ARGUMENT:
         return argument
     return _COUNT if call.op in TIME_PARTS or call.op == "length" else _UNKNOWN

@@ -72,3 +72,12 @@ def test_a_plan_corrects_a_view_of_a_source_without_a_schema() -> None:
     planned = plan(applied, resources(new))
     assert [change.action for change in planned.changes] == [MEANING]
     assert "This change corrects it" in planned.warnings[0]
+
+
+def test_stored_rates_and_microseconds_of_other_views_are_reported() -> None:
+    """Neither is converted."""
+    wait = view(wait=f.last(f.col("wait_us")), rate=f.ref("count") / IDLE * OLD_WEEK)
+    applied = resources(wait, f.RequestView("r", {}, {"x": f.ref("v:wait") < f.ref("v:late")}))
+    rate, mixed = unit_warnings(applied, applied)
+    assert "7d in microseconds" in rate
+    assert "divide that value by 1e6" in mixed

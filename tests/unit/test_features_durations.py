@@ -107,6 +107,9 @@ TRUE_VALUES = [
     (ref("last") > f.query_time() - timedelta(101), True),
     (f.count().where(days(3) < LATE), 1),
     (f.sum(LATE / days(1)), 10),
+    (ref("count") / IDLE * days(np.int64(200)) > 1.99, True),
+    (ref("count") / IDLE * days(200) < 2.01, True),
+    (f.last(col("wait_us") * 200_000 < LATE), True),
     (f.last(col("due") + col("n") * days(1)), NOW - timedelta(107)),
 ]
 
@@ -152,6 +155,52 @@ def test_generated_expressions_equal_timedelta_arithmetic() -> None:
         assert values[name] == pytest.approx((timedelta(10) + expected) / timedelta(hours=1))
 
 
+@pytest.mark.thorough
+def test_generated_products_equal_arithmetic_in_seconds() -> None:
+    """Lengths, rates and numbers, multiplied and divided in any order and grouping."""
+    rng = random.Random(1)
+    lengths = [
+        (LATE, 864_000),
+        (abs(LATE) / 4, 216_000),
+        (f.lit(hours(5)), 18_000),
+        (f.lit(timedelta(2)), 172_800),
+        (f.lit(seconds(3)), 3),
+        (col("wait_us"), 5e-6),
+        (LATE + col("wait_us"), 864_000.000005),
+    ]
+    others = [(col("n"), 3, 0), (f.lit(7), 7, 0), (abs(col("n") / LATE), 3 / 864_000, -1)]
+    others += [(abs(LATE * LATE), 864_000**2, 2), (1 / col("wait_us"), 2e5, -1)]
+    checked = 0
+    for _ in range(600):
+        factors = [(*each, 1) for each in rng.choices(lengths, k=2)] + rng.choices(others, k=2)
+        rng.shuffle(factors)
+        while len(factors) > 1 or factors[0][2]:
+            if len(factors) == 1:  # cancel what is left, so that the result has no unit
+                factors.append((*rng.choice(lengths), 1))
+                is_product, place = factors[0][2] < 0, 0
+            else:
+                is_product, place = rng.random() < 0.5, rng.randrange(len(factors) - 1)
+            (a, x, p), (b, y, q) = factors[place : place + 2]
+            joined = (a * 1.0 * b, x * y, p + q) if rng.random() < 0.2 else (a * b, x * y, p + q)
+            factors[place : place + 2] = [joined if is_product else (a / b, x / y, p - q)]
+        try:
+            result = value(f.last(factors[0][0]))
+        except f.DefinitionError:
+            continue
+        if result is not None:  # a product of integers can overflow
+            assert result == pytest.approx(factors[0][1], rel=1e-9, abs=0), factors[0][0]
+            checked += 1
+    assert checked > 450
+
+
+def test_stored_definitions_without_durations_keep_their_values() -> None:
+    """Models have learned from them. A plan warns instead."""
+    data = to_data(view()) | {"features": to_data(view(x=f.last(col("n") / LATE)))["features"]}
+    old = from_data(json.loads(json.dumps(data).replace('"n"}', '"wait_us"}')))
+    assert old.features["x"].of.names()[0] == "wait_us"
+    assert old.test([ROW], NOW)["x"] == 5 / 864_000
+
+
 @pytest.mark.parametrize(
     "write",
     [
@@ -170,6 +219,8 @@ def test_generated_expressions_equal_timedelta_arithmetic() -> None:
         lambda week, second: IDLE / week * 1e6,
         lambda week, second: (ref("last").cast(int) + week).cast(datetime),
         lambda week, second: ref("count") * week,
+        lambda week, second: ref("count") / (IDLE * 1e6) * week,
+        lambda week, second: IDLE * second < week,
     ],
 )
 def test_programs_that_were_right_keep_their_fingerprints(write: Any) -> None:
@@ -191,14 +242,35 @@ def test_programs_that_were_right_keep_their_fingerprints(write: Any) -> None:
         IDLE < WEEK_US,
         IDLE / seconds(1) * 1e6,
         ref("last") + 7,
+        1.5 * minutes(1) > IDLE,
+        2.5 * seconds(1) > IDLE,
+        2.5 * hours(1) > IDLE,
+        ref("count") / IDLE * (0.5 * hours(1)),
+        ref("count") * (1.5 * minutes(1)) / IDLE,
+        ref("count") / IDLE * hours(1) / 1e6,
+        ref("count") / IDLE * 3600 * hours(1),
         ref("last") > days(7),
     ],
-    ids=range(11),
+    ids=range(18),
 )
 def test_unclear_units_are_refused(feature: Any) -> None:
     """A number of unknown unit, or a duration that has lost its type."""
     with pytest.raises(f.DefinitionError, match="v:x"):
         view(x=feature)
+
+
+def test_durations_that_cancel_are_not_converted() -> None:
+    """The definition was right, and keeps its fingerprint."""
+    rate = ref("count") / IDLE * days(7) / seconds(1)
+    assert view(x=rate).features["x"] is rate
+
+
+def test_a_constant_rate_is_refused() -> None:
+    """It is per microsecond, but still works as a number."""
+    for rate in (100 / hours(1), 2 * (1 / days(1)) / 3):
+        with pytest.raises(f.DefinitionError, match="divided by a duration"):
+            view(x=ref("count") / IDLE > rate)
+    assert 100 / hours(1) * hours(2) == pytest.approx(200)
 
 
 def test_units_are_converted_when_the_schema_arrives() -> None:
