@@ -31,7 +31,7 @@ from tondo.features.offline.lake import (
     source_table,
 )
 from tondo.features.offline.open_schema import Needed, with_open_schema
-from tondo.features.offline.replacing import losses, refuse_emptying, rows_by_day
+from tondo.features.offline.replacing import losses, refuse_emptying, refuse_reviving, rows_by_day
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_files, file_digest
@@ -429,8 +429,8 @@ def replace_range(
     """Replaces all rows of the source's table in a range with those of the files.
 
     Makes one snapshot; repeating it gives the same rows. Raises the same errors as ``ingest``, and
-    BadInput for a row outside the range or if rejected rows would leave a day empty. The table is
-    then unchanged.
+    BadInput for a row outside the range, if rejected rows would leave a day empty, or if a
+    duplicate outside the range would begin to count. The table is then unchanged.
     """
     if source.has_facts:
         raise BadInput(
@@ -447,12 +447,17 @@ def replace_range(
 
     def checked(known: KnownRows) -> Iterator[pa.Table]:
         is_elsewhere = known.ids_outside(*span)
+        rivals = []
         for rows in _within(source, span, typed_pieces(intake, screen, progress)):
             new_days.update(rows_by_day([rows[time]]))
-            screen.counts["elsewhere"] += int(is_elsewhere(rows).sum()) if source.event_id else 0
+            if source.event_id:
+                rivals.append(rows.filter(pa.array(is_elsewhere(rows))))
+                screen.counts["elsewhere"] += rivals[-1].num_rows
             yield rows
         reasons = Counter(why for letters in screen.dead for why in letters[REASON].to_pylist())
         refuse_emptying(old_days, new_days, (letters[time] for letters in screen.dead), reasons)
+        if source.event_id:
+            refuse_reviving(table, source, old, span, is_elsewhere, rivals)
 
     with known_rows(lake, source) as known:
         rows = _then_letters(lake, intake, screen, checked(known))

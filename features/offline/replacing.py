@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import date, timedelta
 
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.algebra.view import micros
+from tondo.features.algebra.view import counting, micros, typed_columns
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
+from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.known_rows import Mask, Numbers, row_digests
+from tondo.features.offline.lake import Condition
+from tondo.features.sources import Source
 
 _SHOWN = 5
 
@@ -44,6 +48,58 @@ def refuse_emptying(
         raise BadInput(
             f"replacing would leave {_days(emptied)} empty, because new rows are rejected: {why}",
             "Nothing was changed. Correct the rows, and replace the range again.",
+        )
+
+
+def refuse_reviving(
+    table: LakeEvents,
+    source: Source,
+    where: Sequence[Condition],
+    span: tuple[int, int],
+    is_elsewhere: Callable[[pa.Table], Mask],
+    new: Sequence[pa.Table],
+) -> None:
+    """Raises BadInput if a duplicate outside the range would count in place of a removed row.
+
+    ``where`` selects the range ``span``. ``is_elsewhere`` tests for ids that are also stored
+    outside it, and ``new`` are the new rows with such ids.
+    """
+    columns, snapshot = [*dict.fromkeys(source.deciding_columns(()))], table.latest()
+
+    def typed(rows: pa.Table) -> pa.Table:
+        return pa.table(typed_columns(rows, source, columns))
+
+    def ids(rows: pa.Table) -> Numbers:
+        return np.asarray(
+            row_digests([*typed_columns(rows, source, source.id_columns).values()])[0]
+        )
+
+    def outside(rows: pa.Table) -> pa.Table:
+        times = micros(rows[source.event_time])
+        return rows.filter(pa.array((times < span[0]) | (times >= span[1])))
+
+    pieces = (rows for rows in table.pieces(snapshot, columns, where) if rows.num_rows)
+    removed = [typed(rows.filter(pa.array(is_elsewhere(rows)))) for rows in pieces]
+    if not any(rows.num_rows for rows in removed):
+        return
+    shared = ids(pa.concat_tables(removed))
+    kept = [
+        typed(outside(rows.filter(pa.array(np.isin(ids(rows), shared)))))
+        for rows in table.pieces(snapshot, columns)
+        if rows.num_rows
+    ]
+    before, after = (
+        outside(counting(pa.concat_tables([*kept, *inside]), source))
+        for inside in (removed, [typed(rows) for rows in new])
+    )
+    revived = after.filter(pa.array(~np.isin(ids(after), ids(before))))
+    if revived.num_rows:
+        days = _days(rows_by_day([revived[source.event_time]]))
+        raise BadInput(
+            f"replacing would make duplicates on {days} count: they have the same "
+            f"{', '.join(source.id_columns)} as rows that would be removed ({revived.num_rows:,})",
+            "Nothing was changed. Replace a range that includes those days, with the rows that "
+            "should count.",
         )
 
 

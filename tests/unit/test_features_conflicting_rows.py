@@ -11,13 +11,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from tondo.features import Entity, FeatureView, Source, col, count, last
+from tondo.features import BadInput, Entity, FeatureView, Source, col, count, last
 from tondo.features import sum as total
 from tondo.features.durations import DAY
 from tondo.features.library import Library
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.ingest import ingest
+from tondo.features.offline.ingest import ingest, replace_range
 from tondo.features.offline.join import join_local
 from tondo.features.offline.load_review import added_rows, conflicts_in
 from tondo.features.online.materialize import materialize
@@ -130,3 +130,22 @@ def test_facts_of_one_load_are_never_mixed(tmp_path: Path, seed: int) -> None:
     features = {name: last(col(name)) for name in "bc"}
     view = FeatureView("v", entity=PERSON, source=source, features=features)
     assert_engines_give([[known[who][name] for name in "bc"] for who in PEOPLE], view, lake)
+
+
+@pytest.mark.parametrize(("day", "id", "is_refused"), [(1, 8, True), (1, 7, False), (2, 8, False)])
+def test_a_replacement_never_revives_a_duplicate(
+    tmp_path: Path, day: int, id: int, is_refused: bool
+) -> None:
+    """The row that counts may be corrected, and the one that does not may be removed."""
+    lake = IcebergLake(tmp_path)
+    source = Source("s", table="lake.s", event_time="at", event_id="id",
+                    schema={"id": int, "at": "time"})  # fmt: skip
+    load(lake, source, [{"id": 7, "at": DAY}, {"id": 7, "at": 2 * DAY}], NOW)
+    file, span = tmp_path / "new.parquet", (day * DAY, (day + 1) * DAY)
+    pq.write_table(pa.table({"id": [id], "at": pa.array([day * DAY], TIME)}), file)
+    if is_refused:
+        with pytest.raises(BadInput, match="duplicates on 1970-01-03"):
+            replace_range(lake, source, [file], span)
+        assert lake.scan("lake.s")["id"].to_pylist() == [7, 7]
+    else:
+        assert replace_range(lake, source, [file], span).replaced == 1
