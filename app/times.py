@@ -52,6 +52,11 @@ def read_moment(text: str) -> int:
 
 def check_microseconds(moment: int) -> int:
     """Returns a time in µs. Raises BadInput for a number that is evidently in another unit."""
+    if not is_duration(moment) and (date := _compact_date(str(moment))):
+        raise BadInput(
+            f"{moment} looks like a date, but a number is read as microseconds since 1970",
+            f"Write {date.isoformat()}Z if it is UTC.",
+        )
     for name, unit in (("seconds", SECOND), ("milliseconds", MILLISECOND)):
         if int(moment) * unit in _PRESENT and not is_duration(moment):
             raise BadInput(
@@ -59,6 +64,16 @@ def check_microseconds(moment: int) -> int:
                 f"Write {written(moment * unit)}.",
             )
     return moment
+
+
+def _compact_date(digits: str) -> datetime | None:
+    """The time that digits spell as YYYYMMDD, perhaps with hours, minutes and seconds."""
+    if len(digits) not in (8, 10, 12, 14) or not digits.startswith(("19", "20")):
+        return None
+    try:
+        return datetime.fromisoformat(f"{digits[:8]}T{digits[8:]:0<6}")
+    except ValueError:
+        return None
 
 
 def read_span(text: str) -> tuple[int, int]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime
 from decimal import Decimal
@@ -34,6 +35,8 @@ from tondo.features.sources import APPENDED, Source
 if TYPE_CHECKING:
     from tondo.features.definitions import FeatureView, RequestView
 
+_log = logging.getLogger("tondo")
+
 
 @boundary
 def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]:
@@ -43,6 +46,9 @@ def test_view(view: FeatureView, rows: Any, at: Any, key: Any) -> dict[str, Any]
     """
     rows = _source_rows(view, rows)
     events = events_table(view.source, rows, view.source.view_columns)
+    for name in dict.fromkeys((view.source.event_time, view.source.available_at)):
+        if missing := events.column(name).null_count:
+            _log.warning("%d of the rows have no %s, so features do not count them", missing, name)
     columns = dict(zip(view.entity.keys, _key(view, rows, key), strict=True))
     types = dict(zip(view.entity.keys, view.entity.types, strict=True))
     spine = {name: pa.array([columns[name]], to_arrow(types[name])) for name in types}

@@ -152,9 +152,52 @@ def _of_pandas(frame: Any) -> Frame:
     index, columns = frame.index, [pair for pair in frame.items() if not is_index(str(pair[0]))]
     levels = [index.get_level_values(level) for level in range(index.nlevels)]
     for label, values in zip(index.names, levels, strict=True):
-        if label is not None and _name_of(label) not in (_name_of(name) for name, _ in columns):
+        if label is None:
+            continue
+        namesakes = [column for name, column in columns if _name_of(name) == _name_of(label)]
+        if not namesakes:
             columns.append((label, values))
+        elif not _is_same(namesakes[0], values):
+            raise BadInput(
+                f"the index {_name_of(label)!r} differs from the column of that name",
+                "Keep the column with reset_index(drop=True), or rename the index.",
+            )
     return _of_columns(columns, len(frame))
+
+
+def _is_same(column: Any, level: Any) -> bool:
+    """Whether a column and a level of the index have equal values, whatever their types."""
+    a, b = (
+        [None if is_nan(value) else python_value(value) for value in values.tolist()]
+        for values in (column, level)
+    )
+    return a == b
+
+
+def _aligned(columns: Mapping[Any, Any]) -> Mapping[Any, Any]:
+    """The columns, with all pandas series in the order of the first one's index."""
+    series = {n: values for n, values in columns.items() if is_from("pandas", values, "Series")}
+    first = next(iter(series), None)
+    aligned = dict(columns)
+    for name, values in series.items():
+        index = series[first].index
+        if values.index.equals(index):
+            continue
+        is_reordered = (
+            len(series) == len(columns)  # a list could follow either order
+            and len(values) == len(index)
+            and index.nlevels == values.index.nlevels
+            and index.is_unique
+            and index.isin(values.index).all()
+        )
+        if not is_reordered:
+            raise BadInput(
+                f"the series {name!r} and {first!r} have different indexes",
+                "Match them by index with pd.DataFrame(columns), or by position with "
+                "reset_index(drop=True) on each.",
+            )
+        aligned[name] = values.reindex(index)
+    return aligned
 
 
 def _is_pandas_row(series: Any) -> bool:
@@ -188,7 +231,7 @@ def _of_mapping(columns: Mapping[Any, Any]) -> Frame:
         if isinstance(values, Mapping | set | frozenset):
             what = f"column {name!r} is a {type(values).__name__}, not a list of values"
             raise BadInput(what, "Give every column a list of values, in the order of the rows.")
-    sized = {n: v if hasattr(v, "__len__") else list(v) for n, v in columns.items()}
+    sized = {n: v if hasattr(v, "__len__") else list(v) for n, v in _aligned(columns).items()}
     first = next(iter(sized), None)
     for name, values in sized.items():
         if len(values) != len(sized[first]):

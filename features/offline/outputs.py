@@ -94,9 +94,10 @@ def _check_parquet(schema: pa.Schema) -> None:
 
 
 def _for_csv(table: pa.Table) -> pa.Table:
-    """The table with UUIDs as text. Raises BadInput for a column that CSV cannot hold."""
+    """The table with UUIDs and durations as text. Raises BadInput for what CSV cannot hold."""
     for place, field in enumerate(table.schema):
-        if pa.types.is_primitive(field.type) and not pa.types.is_interval(field.type):
+        is_length = pa.types.is_interval(field.type) or pa.types.is_duration(field.type)
+        if pa.types.is_primitive(field.type) and not is_length:
             continue
         if pa.types.is_nested(field.type) or field.type == pa.string():
             continue  # check_output refuses what is nested
@@ -111,6 +112,9 @@ def _for_csv(table: pa.Table) -> pa.Table:
 def _as_csv(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
     if values.type == pa.uuid():
         return pa.array([id and str(id) for id in values.to_pylist()], pa.string())
+    if pa.types.is_duration(values.type):  # a bare number would not say its unit
+        unit, counts = values.type.unit, values.cast(pa.int64()).to_pylist()
+        return pa.array([None if n is None else f"{n}{unit}" for n in counts], pa.string())
     if isinstance(values.type, pa.BaseExtensionType):
         raise pa.ArrowNotImplementedError  # the numbers that it stores would mislead
     texts = values.cast(pa.string())  # which fails where the writer would

@@ -15,6 +15,7 @@ import pytest
 import tondo
 from tondo.app.surface.results import Listing
 from tondo.features import BadInput
+from tondo.features.frames.frame import read_rows
 from tondo.features.offline.splits import EntitySplit, rows_of
 
 DEFINITIONS = """
@@ -110,3 +111,42 @@ def test_a_listing_with_uneven_rows_is_a_table() -> None:
     """Columns that only later rows have are kept."""
     listing = Listing([{"spec": {"a": "x"}}, {"spec": {"a": {"b": 1}}, "more": 1}])
     assert listing.to_arrow()["more"].to_pylist() == [None, 1]
+
+
+def test_series_are_matched_by_index() -> None:
+    """Or refused, if their labels do not pair them."""
+    a, b = pd.Series(["x", "y"]), pd.Series([1, 2])
+    assert read_rows({"a": a, "b": b[::-1]}) == [{"a": "x", "b": 1}, {"a": "y", "b": 2}]
+    for columns in ({"a": a, "b": b.set_axis([1, 2])}, {"a": a, "b": b[::-1], "c": [3, 4]}):
+        with pytest.raises(BadInput, match="different indexes"):
+            read_rows(columns)
+
+
+def test_an_index_must_equal_the_column_of_its_name() -> None:
+    """Otherwise either could be meant."""
+    frame = pd.DataFrame({"shop": [1.0, None]}).set_index("shop", drop=False)
+    assert len(read_rows(frame)) == 2
+    with pytest.raises(BadInput, match="differs from the column"):
+        read_rows(frame.assign(shop=[2, 1]))
+
+
+def test_ingest_reports_rejected_rows(store: tondo.Store) -> None:
+    """Python has no summary line that would."""
+    row = {"shop": 9, "code": "9", "at": pd.Timestamp("2200-01-01", tz="UTC")}
+    assert "1 from the future" in store.ingest("sales", [row])["remarks"][-1]
+
+
+@pytest.mark.parametrize("since", [20250301, "20250301", 202503011230])
+def test_a_date_in_digits_is_not_microseconds(
+    store: tondo.Store, tmp_path: Path, since: Any
+) -> None:
+    """It would be a moment in 1970."""
+    with pytest.raises(BadInput, match="looks like a date"):
+        store.write_join(None, "by_shop:n", tmp_path / "out.csv", since=since, until=LATER)
+
+
+def test_durations_in_csv_have_a_unit(store: tondo.Store, tmp_path: Path) -> None:
+    """In a form that pandas reads."""
+    rows = pd.DataFrame({"shop": [1], "event_time": [LATER], "wait": [pd.Timedelta("90s")]})
+    store.write_join(rows, "by_shop:n", tmp_path / "out.csv")
+    assert pd.to_timedelta(pd.read_csv(tmp_path / "out.csv")["wait"])[0] == rows["wait"][0]

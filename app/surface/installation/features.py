@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
@@ -20,7 +20,7 @@ from tondo.app.surface.installation.arguments import (
     time_text,
 )
 from tondo.app.surface.installation.calls import Calls
-from tondo.app.surface.results import Listing, Result
+from tondo.app.surface.results import Listing, Result, has_notes
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -105,7 +105,10 @@ class Features(Calls):
         request: dict[str, Any] = {"stream": stream, "again": again, "replace": replace}
         request |= {"written": written, "definitions": self._definitions(project)}
         work = partial(self._work, operations.data.ingest, f"ingest {source}", source=source)
-        return Result(load_readable(rows, lambda some: work(files={"rows": some}, request=request)))
+        done = load_readable(rows, lambda some: work(files={"rows": some}, request=request))
+        if has_notes.get():  # a command prints these counts in its summary
+            return Result(done)
+        return Result({**done, "remarks": [*done["remarks"], *_rejections(done)]})
 
     def join(
         self,
@@ -231,3 +234,16 @@ class Features(Calls):
     def offline_views(self, service: str) -> list[str]:
         """The views of a service that are not in the online store."""
         return list(self._do(operations.data.offline_views, service=service))
+
+
+def _rejections(done: dict[str, Any]) -> Iterator[str]:
+    """Remarks on the rows that a load set aside."""
+    rules = done.get("brokenRules", {})
+    counts = {
+        "from the future": done["refused"] - sum(rules.values()),
+        **{f"against the rule {name!r}": count for name, count in rules.items()},
+        "malformed": done["malformed"],
+        "too late": done.get("late", 0),
+    }
+    if reasons := [f"{count:,} {why}" for why, count in counts.items() if count > 0]:
+        yield f"rows went to the dead-letter table of {done['table']}: {', '.join(reasons)}"
