@@ -249,10 +249,9 @@ class Expr:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Col(Expr):
-    """A column of the source, or a request field. For ``is_new``, see ``Lit``."""
+    """A column of the source, or a request field."""
 
     name: str
-    is_new: bool = field(default=False, init=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -260,7 +259,6 @@ class Ref(Expr):
     """Another feature: ``feature`` of the same view, or ``view:feature``."""
 
     name: str
-    is_new: bool = field(default=False, init=False, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -298,17 +296,12 @@ class Call(Expr):
 
 def col(name: str) -> Expr:
     """A column of the source, or a field of the request."""
-    return _as_new(Col(_named("col", name)))
+    return Col(_named("col", name))
 
 
 def ref(name: str) -> Expr:
     """Another feature: ``feature`` of the same view, or ``view:feature`` in a request view."""
-    return _as_new(Ref(_named("ref", name)))
-
-
-def _as_new(node: Col | Ref) -> Expr:
-    object.__setattr__(node, "is_new", True)
-    return node
+    return Ref(_named("ref", name))
 
 
 def _named(kind: str, name: Any) -> str:

@@ -18,7 +18,7 @@ from tondo.features.dtypes import DType
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, duration, is_multiple
 from tondo.features.errors import DefinitionError
 from tondo.features.language.derivation import located
-from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref, walk
+from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.scalar_functions import TIME_PARTS
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
@@ -238,8 +238,9 @@ class Units:
             if has_duration and len(units) > 1:
                 raise _unclear(terms)
             return False
-        if has_duration or all(_is_new(term.expr) for term in timed):
+        if has_duration:
             return True
+        # A name is too weak a reason to change a value: sales_us may be those of a country.
         self.mixed.add(self._feature)
         return False
 
@@ -336,16 +337,6 @@ def _lost_its_unit(number: float) -> bool:
         return is_multiple(size, MILLISECOND)
     is_fraction = size > 1e5 and is_multiple(size, SECOND / 20) and size % (DAY / SECOND) != 0
     return isinstance(number, float) and (is_half_minutes or is_fraction)
-
-
-def _is_new(expr: Expr) -> bool:
-    """Whether it may be rewritten although it has no duration.
-
-    Stored definitions keep their values. What reads another view is resolved only once it is
-    stored, and must give the same values before.
-    """
-    names = (node for node in walk(expr) if isinstance(node, Col | Ref))
-    return all(node.is_new and not (isinstance(node, Ref) and ":" in node.name) for node in names)
 
 
 def _part(call: Call, arg: Expr) -> Call | None:

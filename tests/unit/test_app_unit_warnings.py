@@ -74,6 +74,13 @@ def test_a_plan_corrects_a_view_of_a_source_without_a_schema() -> None:
     assert "This change corrects it" in planned.warnings[0]
 
 
+def test_a_new_view_that_mixes_microseconds_with_seconds_is_reported() -> None:
+    """Nothing converts them, because neither is a duration."""
+    planned = resources(view(wait=f.last(f.col("wait_us")), is_long=f.ref("wait") > IDLE))
+    (warning,) = unit_warnings(resources(view()), planned)
+    assert "is_long combines seconds with a value that seems to be in microseconds" in warning
+
+
 def test_stored_rates_and_microseconds_of_other_views_are_reported() -> None:
     """Neither is converted."""
     wait = view(wait=f.last(f.col("wait_us")), rate=f.ref("count") / IDLE * OLD_WEEK)

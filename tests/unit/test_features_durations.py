@@ -109,7 +109,6 @@ TRUE_VALUES = [
     (f.sum(LATE / days(1)), 10),
     (ref("count") / IDLE * days(np.int64(200)) > 1.99, True),
     (ref("count") / IDLE * days(200) < 2.01, True),
-    (f.last(col("wait_us") * 200_000 < LATE), True),
     (f.last(col("due") + col("n") * days(1)), NOW - timedelta(107)),
 ]
 
@@ -165,11 +164,9 @@ def test_generated_products_equal_arithmetic_in_seconds() -> None:
         (f.lit(hours(5)), 18_000),
         (f.lit(timedelta(2)), 172_800),
         (f.lit(seconds(3)), 3),
-        (col("wait_us"), 5e-6),
-        (LATE + col("wait_us"), 864_000.000005),
     ]
     others = [(col("n"), 3, 0), (f.lit(7), 7, 0), (abs(col("n") / LATE), 3 / 864_000, -1)]
-    others += [(abs(LATE * LATE), 864_000**2, 2), (1 / col("wait_us"), 2e5, -1)]
+    others += [(abs(LATE * LATE), 864_000**2, 2)]
     checked = 0
     for _ in range(600):
         factors = [(*each, 1) for each in rng.choices(lengths, k=2)] + rng.choices(others, k=2)
@@ -193,12 +190,9 @@ def test_generated_products_equal_arithmetic_in_seconds() -> None:
     assert checked > 450
 
 
-def test_stored_definitions_without_durations_keep_their_values() -> None:
-    """Models have learned from them. A plan warns instead."""
-    data = to_data(view()) | {"features": to_data(view(x=f.last(col("n") / LATE)))["features"]}
-    old = from_data(json.loads(json.dumps(data).replace('"n"}', '"wait_us"}')))
-    assert old.features["x"].of.names()[0] == "wait_us"
-    assert old.test([ROW], NOW)["x"] == 5 / 864_000
+def test_expressions_without_durations_keep_their_values() -> None:
+    """The suffix may not mean microseconds at all, so a plan warns instead."""
+    assert value(f.last(col("wait_us") / LATE)) == 5 / 864_000
 
 
 @pytest.mark.parametrize(
