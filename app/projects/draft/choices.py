@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.effects import require_kept, require_key, require_links
 from tondo.app.projects.draft.event_times import event_time
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
 from tondo.app.projects.draft.ids import is_category, is_named_id
@@ -121,7 +122,10 @@ def choose(
         own = [series]
     else:
         columns, facts = drop_determining(main, time, columns, ids, related, screening)
+        facts = [*related.with_own_sources(facts)]
         own = _entities(main, columns, ids, subject) if time else []
+        if time and guidance.key and guidance.key not in own and not is_unique(main, guidance.key):
+            own.append(guidance.key)
     quantities = [n for n in columns if n not in ids and is_number(main.columns[n])]
     if ahead and outcome.answer == "value":  # the past of the outcome itself
         quantities.insert(0, label)
@@ -132,6 +136,7 @@ def choose(
     described = {column for view in facts for column in view.columns}
     if ahead:  # of the row itself, only what the user says is planned that early
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
+        _note_unplanned(main, [n for n in columns if n not in inputs], ids, histories, screening)
     else:
         inputs = [*_inputs(main, columns, ids, by, keys, described, screening)]
     for column in inputs:
@@ -142,10 +147,12 @@ def choose(
             )
     for column in keys:
         screening.left_out.pop(column, None)
+    unused = unused_tables(tables, name, links, routes)
     if not (inputs or keys):
-        raise _nothing_to_learn(
-            main, outcome, screening, unused_tables(tables, name, links, routes)
-        )
+        raise _nothing_to_learn(main, outcome, screening, unused)
+    require_links(guidance, routes, unused)
+    require_key(guidance, by, views)
+    require_kept(guidance, [(name, column) for column in inputs], views, screening, unused)
     choices = Choices(
         main,
         outcome,
@@ -157,7 +164,7 @@ def choose(
         facts,
         screening.left_out,
         categories=[n for n in inputs if n in ids and main.columns[n].dtype == "int"],
-        unused=unused_tables(tables, name, links, routes),
+        unused=unused,
         notes=[*screening.notes, *link_notes(name, links)],
     )
     return _with_prepared(choices, routes.changes)
@@ -172,6 +179,22 @@ def _series_note(main: Table, series: Sequence[str], time: str) -> str:
         f"{main.name} has {count:,} series, one for each {' and '.join(series)}{repeats}. "
         "--key names other columns."
     )
+
+
+def _note_unplanned(
+    main: Table,
+    names: Sequence[str],
+    ids: Collection[str],
+    histories: Sequence[History],
+    screening: Screening,
+) -> None:
+    """Says why a forecast does not read these columns of the row that it predicts."""
+    past = {name for each in histories if each.table.name == main.name for name in each.numbers}
+    for name in names:
+        why = "it may not be known that far ahead"
+        why += ", so only its past is used" if name in past else ""
+        hint = f". If it is known in advance, add --keep {name}"
+        screening.leave_out(main.name, name, "it is an id" if name in ids else why + hint)
 
 
 def _entities(

@@ -23,6 +23,7 @@ _NEAR = 60 * DAY
 """Times of one event are this close; others, such as a signup date, describe the entity."""
 _NEARLY_ALL = 0.98
 _BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
+_DEATH = re.compile(r"death|deceased|(^|_)(dod|died)(_|$)")
 _UPDATE = re.compile(r"update|modif|export|extract|(^|_)(loaded|synced|etl)(_|$)")
 _END = re.compile(
     r"(^|_)(to|until|thru|through|end|ended|last|due)(_|$)|^valid(to|until)$|^enddate$"
@@ -42,6 +43,7 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
         for name, column in table.columns.items()
         if column.dtype == "time" and column.known >= known * table.rows > 0
         if not _BIRTH.search(name) and column.distinct > 1
+        if not (_DEATH.search(name) and column.known < _NEARLY_ALL * table.rows)
     ]
     times = [column for column in times if not is_update_time(column.name)] or times
     times = [column for column in times if not _END.search(column.name)] or times
@@ -113,6 +115,21 @@ def _revealing(table: Table, start: Column, end: Column) -> list[str]:
         is_flag = codes.max() < 10 and group_agreement(codes, is_open.astype(float)) > 0.95
         follows_end = abs(correlation(np.isnan(values).astype(float), is_open.astype(float))) > 0.95
         if is_flag or follows_end or correlation(values, lengths) > 0.99:
+            names.append(name)
+    return names
+
+
+def companions(table: Table, time: Column) -> list[str]:
+    """The columns that tell whether a time is filled in, as ``is_dead`` does for ``died_at``."""
+    is_missing = np.isnan(numbers(time)).astype(np.float64)
+    if not is_missing.any():
+        return []
+    names = []
+    for name, column in table.columns.items():
+        values = numbers(column)
+        codes = np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
+        is_flag = codes.max() < 10 and group_agreement(codes, is_missing) > 0.95
+        if is_flag or abs(correlation(np.isnan(values).astype(float), is_missing)) > 0.95:
             names.append(name)
     return names
 

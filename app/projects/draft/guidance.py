@@ -86,6 +86,11 @@ def read_guidance(
                 "Add the other table with --data, and write --link TABLE.COLUMN=TABLE.COLUMN.",
             )
         links.append((start, find(right, "--link", others)))
+    if both := unlinked & {end for ends in links for end in ends}:
+        raise BadInput(
+            f"--link both sets and removes a link of {'.'.join(min(both))}",
+            "Leave out one of the two.",
+        )
     whole = {table.name for table in tables if table is not main} - set(main.columns)
     return Guidance(
         key=tuple(dict.fromkeys(find(name, "--key", [main])[1] for name in _listed(key))),

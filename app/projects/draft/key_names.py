@@ -32,6 +32,9 @@ _THINGS = frozenset(
 _TABLE_AFFIXES = frozenset(
     {"data", "dataset", "dim", "export", "fact", "fct", "raw", "stg", "table", "tb", "tbl"}
 )
+_ROW_NUMBERS = frozenset(
+    {"row", "rowindex", "index", "idx", "line", "seq", "sequence", "counter", "unnamed0", "sno"}
+)
 _IRREGULAR = {"people": "person", "children": "child", "men": "man", "women": "woman"}
 
 
@@ -59,6 +62,8 @@ def _split(name: str) -> tuple[tuple[str, ...], str]:
         return _split("_".join(words[1:]))
     if words[-1] in (*_IDS, *_NUMBERS):
         return tuple(words[:-1]), words[-1]
+    if len(words) > 2 and words[0] in ("sk", "fk", "pk") and words[1] == "id":  # sk_id_loan
+        return tuple(words[2:]), "id"
     if words[0] in ("id", "fk", "pk"):
         return tuple(words[1:]), words[0]
     # Column names are lower case, so CustomerID arrives as customerid.
@@ -105,6 +110,11 @@ def may_say_id(name: str) -> bool:
 def may_be_a_count(name: str) -> bool:
     """Whether a name that may be that of an id is also usual for quantities: ``floor_number``."""
     return _split(name)[1] in ("num", "number") and not names_an_entity(name)
+
+
+def names_a_row_number(name: str) -> bool:
+    """Whether a name, such as ``row_id``, says that a column only counts the rows of its table."""
+    return stem(name) in _ROW_NUMBERS
 
 
 def names_an_entity(name: str) -> bool:

@@ -175,8 +175,10 @@ class GroupOutcomes:
         if (self._sizes[known] > 1).sum() < _FEWEST_GROUPS:
             return False
         sizes, means = self._sizes[known], self._means[known]
-        return any(
-            self._misfit(each, means, sizes) < 0.25 * self._noise
+        # With one winner in each race, or with ranks, the size of a group alone gives its mean.
+        limit = min(self._noise, self._misfit(np.column_stack([sizes, 1 / sizes]), means, sizes))
+        return limit > 1e-9 * self._noise and any(
+            self._misfit(each, means, sizes) < 0.25 * limit
             for each in self._as_means(own[known], sizes)
         )
 

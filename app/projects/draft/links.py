@@ -9,6 +9,7 @@ from functools import cached_property
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
@@ -17,9 +18,13 @@ from tondo.app.projects.draft.key_names import (
     has_role,
     may_be_a_count,
     may_say_id,
+    names_a_row_number,
+    names_an_entity,
     stem,
     table_stems,
 )
+from tondo.app.projects.draft.measures import matching_rows, take
+from tondo.app.projects.draft.other_rows import has_other_rows
 from tondo.app.projects.draft.tables import Column, Table
 
 _SOME, _MOST, _NEARLY_ALL = 0.05, 0.5, 0.9
@@ -57,12 +62,19 @@ class Links:
     """How tables are connected.
 
     ``possible`` links have too little evidence. ``mismatched`` has links whose names fit but whose
-    values do not, with the reasons.
+    values do not, with the reasons. ``named`` links are the user's. ``apart`` are the tables that
+    have other rows of the table to learn from, and are never linked.
     """
 
     certain: list[Link] = field(default_factory=list)
     possible: list[Link] = field(default_factory=list)
     mismatched: dict[Link, str] = field(default_factory=dict)
+    named: list[Link] = field(default_factory=list)
+    apart: set[str] = field(default_factory=set)
+
+    def named_between(self, table: str, other: str) -> list[tuple[str, str]]:
+        """Like ``between``, for the links that the user named."""
+        return Links(self.named).between(table, other)
 
     def columns(self) -> set[ColumnName]:
         """All columns that are linked."""
@@ -114,6 +126,19 @@ class _Key:
         return is_row_id(self.column) and (
             self.column.dtype == "str" or self.is_named or self.leads
         )
+
+    @cached_property
+    def is_row_number(self) -> bool:
+        is_counter = self.column.dtype == "int" and self.is_unique
+        is_own = bool(self.stems & table_stems(self.table.name))
+        return is_counter and names_a_row_number(self.column.name) and not is_own
+
+    @cached_property
+    def is_serial(self) -> bool:
+        """Whether it numbers the rows from so high a start that no count would match it."""
+        if self.column.dtype != "int" or not is_row_id(self.column):
+            return False
+        return bool(pc.min(self.values).as_py() > len(self.values) >= _MANY_VALUES)
 
     @property
     def leads(self) -> bool:
@@ -174,11 +199,23 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
                 "Name columns that have the same keys with --link, or correct the files.",
             )
         links.certain.append(Link(source, target))
+    links.named = [*links.certain]
+    main = next(table for table in tables if table.name == predicted[0])
+    wanted = {main.name, *(name for link in links.named for name in link.tables)}
+    links.apart = {
+        t.name for t in tables if t.name not in wanted and has_other_rows(t, main, predicted[1])
+    }
     decided = {predicted, *guidance.unlinked}
-    candidates = [k for k in keys.values() if k.name not in decided and k.column.distinct > 1]
+    candidates = [
+        key
+        for key in keys.values()
+        if key.name not in decided and key.column.distinct > 1 and key.table.name not in links.apart
+    ]
     named = {source for source, _ in guidance.links}
     _link_by_names([key for key in candidates if key.name not in named], links)
     _link_by_values(candidates, links)
+    false = [k for k in links.certain if k not in links.named and _is_contradicted(k, links, keys)]
+    links.certain = [link for link in links.certain if link not in false]
     for link in links.possible:
         reached = links.reachable(predicted[0])
         question = f"Does {'.'.join(link.source)} refer to {'.'.join(link.target)}?"
@@ -205,7 +242,7 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
     ]
     for a, b in dict.fromkeys(pairs):
         source, target = sorted((a, b), key=lambda key: (key.is_primary, key.is_unique))
-        if a.table is b.table:
+        if a.table is b.table or (a.is_row_number and b.is_row_number):
             continue
         is_named = a.is_named or b.is_named or may_be_a_count(a.column.name)
         if is_named or target.stems & table_stems(target.table.name):
@@ -225,6 +262,7 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
         link = Link(source.name, target.name)
         is_many = target.column.dtype == "str" and target.column.distinct >= _MANY_VALUES
         is_key = target.is_unique and (target.is_primary or target.leads or is_many)
+        is_key = is_key or target.is_serial
         is_first = link.tables not in connected or target.column.dtype == "str"
         if (is_key or is_many) and is_first and source.overlap(target) >= _MOST:
             links.certain.append(link)
@@ -295,7 +333,8 @@ def _link_by_values(keys: Sequence[_Key], links: Links) -> None:
             # Row numbers of any two tables overlap, so only those of the same name may be meant.
             if source.column.name != target.column.name or link.tables in connected:
                 continue
-            if len(source.values) == len(target.values) >= _MANY_VALUES and share == 1:
+            is_same = len(source.values) == len(target.values) >= _MANY_VALUES and share == 1
+            if is_same and not source.is_row_number:
                 links.certain.append(link)  # one table in two files
             else:
                 possible.append((share - 1, link))
@@ -304,6 +343,44 @@ def _link_by_values(keys: Sequence[_Key], links: Links) -> None:
             is_likely = covered >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
             possible.append((source.is_named + covered, replace(link, is_likely=is_likely)))
     links.possible += [link for _, link in sorted(possible, key=lambda pair: -pair[0])]
+
+
+def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Key]) -> bool:
+    """Whether a link between two counters pairs rows that differ in a more credible key."""
+    ours, theirs = keys[link.source], keys[link.target]
+    if not all(key.is_unique and key.column.dtype == "int" for key in (ours, theirs)):
+        return False
+    if ours.is_distinctive and not ours.is_row_number:
+        return False
+    rows = matching_rows([ours.column], [theirs.column])
+    for here, there in links.between(ours.table.name, theirs.table.name):
+        a, b = keys[ours.table.name, here], keys[theirs.table.name, there]
+        if (
+            a is ours
+            or b is theirs
+            or _credibility(a, b, links) <= _credibility(ours, theirs, links)
+        ):
+            continue
+        if a.is_unique or b.is_unique or a.column.distinct >= _MANY_VALUES:
+            texts = [each.values.cast(pa.string()) for each in (a.column, take(b.column, rows))]
+            agreement = pc.mean(pc.equal(*texts).cast(pa.int8())).as_py()
+            if agreement is not None and agreement < _MOST:
+                return True
+    return False
+
+
+def _credibility(a: _Key, b: _Key, links: Links) -> tuple[bool, ...]:
+    """Orders the links between two tables by how unlikely they are to be a coincidence."""
+    stems = table_stems(a.table.name) | table_stems(b.table.name)
+    return (
+        (a.column.name, b.column.name) in links.named_between(a.table.name, b.table.name)
+        and (a.is_unique or b.is_unique),
+        any(stem(key.column.name) in stems for key in (a, b)),
+        any(names_an_entity(key.column.name) for key in (a, b)),
+        not a.is_row_number,
+        a.is_distinctive or a.is_serial,
+        not (a.is_unique and b.is_unique),
+    )
 
 
 def _siblings(links: Sequence[Link], keys: dict[ColumnName, _Key]) -> Iterator[Link]:

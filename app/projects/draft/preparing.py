@@ -65,6 +65,11 @@ def counted_values(column: Column) -> list[str]:
     return sorted(column.values.unique().drop_null().to_pylist())
 
 
+def summarised(name: str, table: Table) -> str:
+    """The column of a table from which a column of its summary is computed; "" for the count."""
+    return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")
+
+
 def summary(
     table: Table, keys: Sequence[str], names: Sequence[str], is_counted: Mask | None = None
 ) -> Table:

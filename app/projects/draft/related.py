@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 
 from tondo.app.projects.draft.event_times import (
     Validity,
+    companions,
     find_validity,
     is_update_time,
     later_share,
@@ -38,6 +39,7 @@ from tondo.app.projects.draft.preparing import (
     Join,
     columns_of,
     counted_values,
+    summarised,
     summary,
     unused_name,
 )
@@ -84,6 +86,47 @@ class Related:
                     reasons.append(str(reason))
             if len(reasons) == len(joins):
                 routes.unused[name] = reasons[0]
+
+    def with_own_sources(self, all_facts: Sequence[Facts]) -> Iterator[Facts]:
+        """The facts, from a copy without an event time if their table's would hide them.
+
+        A table that also has a history has an event time, and a view only sees earlier rows. But
+        a row of the same moment, such as the rental that is being paid, is known.
+        """
+        views: list[History | Facts] = [*self.histories, *all_facts]
+        times = {view.table.name: view.time for view in views if view.time}
+        copies: dict[str, Table] = {}
+        for facts in all_facts:
+            table, join = facts.table, Join(facts.columns, facts.keys)
+            time = times.get(table.name, "")
+            if facts.time or time not in table.columns:
+                yield facts
+                continue
+            is_listed = self._matches(table, join) >= 0
+            is_hidden = is_listed & (self._past(table, join, time).count() == 0)
+            if is_hidden.sum() <= _FEW * is_listed.sum():
+                yield facts
+            elif table.is_complete:
+                copies[table.name] = copies.get(table.name) or self._timeless_copy(table, time)
+                yield replace(facts, table=copies[table.name])
+            else:
+                why = f"{time} is not before {self._time}, and {TOO_LARGE}"
+                for name in facts.features:
+                    self._screening.leave_out(table.name, name, why)
+
+    def _timeless_copy(self, table: Table, time: str) -> Table:
+        routes = self._routes
+        name = unused_name(f"{table.name}_details", routes.tables)
+        routes.tables[name] = replace(table, name=name)
+        for column in table.columns:
+            origin = table.name, column
+            routes.origins[name, column] = routes.origins.get(origin, origin)
+        routes.changes[name] = [
+            f"is a copy of {table.name} without an event time, because {time} is often not "
+            f"before {self._time}",
+            *routes.changes.get(table.name, ()),
+        ]
+        return routes.tables[name]
 
     def _add(self, table: Table, join: Join) -> None:
         time = time_of_events(table)
@@ -144,6 +187,11 @@ class Related:
             self._require_earlier(rows >= 0, table, join, time)
         reasons = {n: f"it is often later than {self._time}" for n in late if late[n] > _FEW}
         reasons.pop(time, None)
+        for later in [*reasons]:
+            flags = companions(table, table.columns[later])
+            for name in (name for name in flags if name not in (time, *join.other_columns)):
+                why = f"it tells whether there is a {later}, which is often later than {self._time}"
+                reasons.setdefault(name, why)
         self._add_facts(table, join, time, rows, reasons)
 
     def _add_versions(self, table: Table, join: Join, validity: Validity) -> None:
@@ -172,7 +220,7 @@ class Related:
         self._summaries[table.name, keys] = totals
         self._routes.tables[totals.name] = totals
         for name in totals.columns:
-            origin = table.name, _summarised(name, table)
+            origin = table.name, summarised(name, table)
             self._routes.origins[totals.name, name] = self._routes.origins.get(origin, origin)
         self._add_facts(totals, join, "", self._matches(totals, join), {}, source=table)
         self._routes.merged[table.name] = totals.name
@@ -216,6 +264,16 @@ class Related:
         names = [
             n for n, c in table.columns.items() if c.known and n not in (*join.other_columns, time)
         ]
+        for name in [*names]:
+            if not take(table.columns[name], rows).known:
+                why = f"it is empty for all rows of {self._main.name}"
+            elif table.columns[name].dtype == "time" and not self._time:
+                why = f"{self._main.name} has no time to compare it with"
+            else:
+                continue
+            names.remove(name)
+            if not (source or is_update_time(name)):
+                screening.leave_out(table.name, name, why)
         kept = {name for name in names if screening.keeps(table.name, name)}
         ids = {n for n in names if not (source or n in kept) and self._routes.is_id(table.name, n)}
         for name in (name for name in reasons if name not in kept):
@@ -327,6 +385,7 @@ class Related:
             if not (share > limit and self._screening.suspect(table.name, column.name, why)):
                 shares[column.name] = share
         best = sorted(shares, key=lambda name: -shares[name])[:_MOST_AGGREGATED]
+        best += [name for name in shares if self._screening.keeps(table.name, name)]
         for name in (name for name in shares if name not in best):
             why = f"only the {_MOST_AGGREGATED} most informative columns are aggregated"
             self._screening.leave_out(table.name, name, why)
@@ -412,8 +471,3 @@ def _no_match(join: Join) -> str:
 
 def _equals(column: Column, text: str) -> Column:
     return Column(column.name, "bool", pc.equal(column.values, text))
-
-
-def _summarised(name: str, table: Table) -> str:
-    """The column of a table from which a column of its summary is computed; "" for the count."""
-    return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")

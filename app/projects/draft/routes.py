@@ -11,7 +11,14 @@ from tondo.app.projects.draft.ids import is_named_id, is_row_id
 from tondo.app.projects.draft.key_names import subject
 from tondo.app.projects.draft.links import Links
 from tondo.app.projects.draft.measures import count_groups, is_unique, key_codes, matching_rows
-from tondo.app.projects.draft.preparing import Join, columns_of, summary, unused_name, with_lookups
+from tondo.app.projects.draft.preparing import (
+    Join,
+    columns_of,
+    summarised,
+    summary,
+    unused_name,
+    with_lookups,
+)
 from tondo.app.projects.draft.tables import Table
 
 _MOSTLY = 0.5
@@ -24,7 +31,8 @@ class Routes:
 
     ``merged`` maps a table to the one that now has its columns, and ``origins`` maps such a column
     to the original. ``changes`` says what a table has that its files have not. ``unused`` has the
-    reasons why linked tables cannot be used.
+    reasons why linked tables cannot be used. ``previous`` has the table from which each is
+    reached, and ``followed`` the pairs of columns on the way, the nearer one first.
     """
 
     tables: dict[str, Table]
@@ -34,6 +42,8 @@ class Routes:
     origins: dict[ColumnName, ColumnName] = field(default_factory=dict)
     changes: dict[str, list[str]] = field(default_factory=dict)
     unused: dict[str, str] = field(default_factory=dict)
+    previous: dict[str, str] = field(default_factory=dict)
+    followed: list[tuple[ColumnName, ColumnName]] = field(default_factory=list)
 
     def is_id(self, table: str, name: str) -> bool:
         """Whether a column identifies something, so that its size means nothing."""
@@ -60,19 +70,20 @@ def time_of_events(table: Table) -> str:
 def find_routes(
     tables: Sequence[Table], main: str, links: Links, ids: Collection[ColumnName]
 ) -> Routes:
-    """Follows the shortest chain of links from the table ``main`` to each of the others."""
+    """Follows the best chain of links from the table ``main`` to each of the others."""
     routes = Routes({table.name: table for table in tables}, set(ids))
-    previous: dict[str, str] = {}
-    reached = [main]
-    for name in reached:
-        for other in routes.tables:
-            if other not in reached and links.between(name, other):
-                previous[other] = name
-                reached.append(other)
+    previous = routes.previous = _previous(routes.tables, main, links)
     joins = {
         name: _joins(routes.tables[before], routes.tables[name], links.between(before, name))
         for name, before in previous.items()
     }
+    for name, before in previous.items():
+        for ours, theirs in links.named_between(before, name):
+            if not any((ours, theirs) in _pairs(join) for join in joins[name]):
+                joins[name].append(Join((ours,), (theirs,)))
+        routes.followed += [
+            ((before, ours), (name, theirs)) for j in joins[name] for ours, theirs in _pairs(j)
+        ]
     routes.joins = {name: joins[name] for name, before in previous.items() if before == main}
     distant = [name for name, before in previous.items() if before != main]
     lookups = {n for n in distant if _is_lookup(routes, previous[n], n, joins[n][0])}
@@ -83,6 +94,39 @@ def find_routes(
         if name not in routes.merged and name not in routes.unused:
             _pass_keys(routes, name, previous[name], joins[name])
     return routes
+
+
+def _pairs(join: Join) -> list[tuple[str, str]]:
+    return list(zip(join.columns, join.other_columns, strict=True))
+
+
+def _previous(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
+    """The table from which each linked table is reached, in the order in which they are.
+
+    A link with ``main`` comes first, then one that the user named. A link that repeats on both
+    sides, as between the customers and the stock of a shop, is the last resort.
+    """
+    depths, previous = {main: 0}, dict[str, str]()
+
+    def cost(step: tuple[str, str]) -> tuple[int, ...]:
+        name, other = step
+        if name == main:
+            return (0,)
+        pairs = links.between(name, other)
+        is_lookup = is_unique(tables[other], [theirs for _, theirs in pairs])
+        is_parent = is_unique(tables[name], [ours for ours, _ in pairs])
+        is_found = not links.named_between(name, other)
+        return 1, is_found, not (is_lookup or is_parent), depths[name], not is_lookup
+
+    while steps := [
+        (name, other)
+        for name in depths
+        for other in tables
+        if other not in depths and links.between(name, other)
+    ]:
+        name, other = min(steps, key=cost)
+        previous[other], depths[other] = name, depths[name] + 1
+    return previous
 
 
 def _joins(table: Table, other: Table, pairs: Sequence[tuple[str, str]]) -> list[Join]:
@@ -135,7 +179,8 @@ def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lo
         for old in names:
             new = unused_name(f"{prefix}_{old}", {*routes.tables[into].columns, *added})
             added[new] = old
-            routes.origins[into, new] = routes.origins.get((name, old), (name, old))
+            origin = name, old if is_lookup else summarised(old, other)
+            routes.origins[into, new] = routes.origins.get(origin, origin)
         if added:
             routes.tables[into] = with_lookups(routes.tables[into], source, join, added)
             routes.changes.setdefault(into, []).append(f"has {', '.join(added)} from {name}")
@@ -149,7 +194,7 @@ def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) ->
     above, table = routes.tables[parent], routes.tables[name]
     joins = [join for join in joins if is_unique(above, join.columns)]
     if parent in routes.unused:
-        routes.unused[name] = f"it is linked only through {parent}, which is not used"
+        routes.unused[name] = f"it is reached through {parent}, which is not used"
         return
     if not joins or parent not in routes.joins:
         routes.unused[name] = _too_far(name, parent)
@@ -189,6 +234,6 @@ def _copies(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str
 
 def _too_far(name: str, through: str) -> str:
     return (
-        f"it is linked only through {through}, and a row there has many rows in {name} that other "
+        f"it is reached through {through}, and a row there has many rows in {name} that other "
         "rows share. Add its key to the table that has the column to predict"
     )

@@ -20,13 +20,31 @@ def unused_tables(
         name = holder = table.name
         while holder in routes.merged and holder not in routes.unused:
             holder = routes.merged[holder]
-        if name not in reached:
+        if name in links.apart:
+            reasons[name] = (
+                f"it seems to have other rows of the same kind as {main}, as a test set has. If "
+                f"it describes them instead, add --link {main}.COLUMN={name}.COLUMN"
+            )
+        elif name not in reached:
             reasons[name] = _not_linked(name, main, links, reached)
         elif name in routes.unused:
             reasons[name] = routes.unused[name]
         elif holder in routes.unused:
-            reasons[name] = f"it is linked only through {holder}, which is not used"
+            reasons[name] = f"it is reached through {holder}, which is not used"
+        if name in reasons and routes.previous.get(name, main) != main:
+            reasons[name] += _direct_link(name, main, links)
     return reasons
+
+
+def _direct_link(name: str, main: str, links: Links) -> str:
+    """A sentence about a key of a distant table that ``main`` may have, too."""
+    for link, why in links.mismatched.items():
+        if link.tables == {name, main}:
+            return f". Note that {why}"
+    for link in links.possible:
+        if link.tables == {name, main}:
+            return f". If {main} refers to it directly, add --link {shlex.quote(str(link))}"
+    return ""
 
 
 def _not_linked(name: str, main: str, links: Links, reached: set[str]) -> str:
