@@ -12,6 +12,7 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.draft.calendar_features import calendar_notes
 from tondo.app.projects.draft.choices import Choices, choose
 from tondo.app.projects.draft.column_names import find_column
+from tondo.app.projects.draft.future_times import future_notes
 from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
 from tondo.app.projects.draft.outcomes import Outcome
 from tondo.app.projects.draft.source_text import word
@@ -66,7 +67,7 @@ def draft_project(
             pq.write_table(pa.table(columns), folder / "data" / f"{table.name}.parquet")
         else:
             table.copy_to(folder / "data")
-    return [*_decided(choices), *_unread(tables)]
+    return [*_decided(choices), *_unread(tables), *future_notes(choices.sources().values())]
 
 
 def _several(option: str | Sequence[str]) -> Sequence[str]:
