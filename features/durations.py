@@ -218,7 +218,7 @@ def days(count: int) -> Duration:
     return _length("days", count, DAY)
 
 
-def _length(unit: str, count: int, size: int) -> Duration:
+def _length(unit: str, count: Any, size: int) -> Duration:
     if is_duration(count):
         raise DefinitionError(
             f"{unit}() was given a duration, not a number of {unit}", "Use that duration itself."

@@ -61,8 +61,8 @@ def sales(folder: Path) -> None:
 
 def flowers(folder: Path) -> None:
     """A table without times or ids, as pandas writes it."""
-    kind = RANDOM.integers(0, 3, 200)
-    columns = {"": range(200), "Petal Length (cm)": kind + RANDOM.random(200).round(2),
+    kind = np.arange(200) * 7 % 3
+    columns = {"": range(200), "Petal Length (cm)": kind + RANDOM.uniform(0, 0.9, 200).round(3),
                "Kind": np.array(["a", "b", "c"])[kind]}  # fmt: skip
     csv.write_csv(pa.table(columns), folder / "flowers.csv")
 
@@ -113,13 +113,14 @@ def test_a_forecast_reads_what_was_known_before(tondo: Tondo, tmp_path: Path) ->
 
 @pytest.mark.thorough
 def test_a_plain_table_is_split_at_random(tondo: Tondo, tmp_path: Path) -> None:
-    """Its names become those of features."""
+    """Its names become those of features, and its only input stays, with a note."""
     flowers(tmp_path)
     done = tondo("init", tmp_path / "f", "--data", tmp_path / "flowers.csv", "--predict", "kind")
     assert done.code == 0, done.err
     model = (tmp_path / "f" / "models" / "kind" / "model.py").read_text()
     assert 'RandomSplit(by="petal_length_cm"' in model
     assert 'answer="classes"' in model
+    assert "petal_length_cm determines kind" in " ".join((done.out + done.err).split())
     check(tondo, tmp_path / "f")
 
 

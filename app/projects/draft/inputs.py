@@ -116,6 +116,8 @@ def drop_determining(
         verb = "together determine" if len(set(shown)) > 1 else "determines"
         why = f"{together} {verb} {evidence.outcome.column.name}"
         suspects = evidence.implicated({each: columns[each] for each in members}, trusted)
+        if len(columns) == 1 and not dropped:
+            suspects = []  # without its only input there would be no model, so it gets a note
         leaks = [m for m in suspects if screening.suspect(owners[m], places[m][1], why)]
         if not leaks:
             screening.note(f"Check: {why}, so the score will be close to perfect.")
