@@ -80,7 +80,7 @@ def test_public_tables_become_models(
 ) -> None:
     """Each is read, understood and learned; a column that ends with the outcome is left out."""
     monkeypatch.setenv("TONDO_HOME", str(tmp_path / "home"))
-    store, decided = tondo.open(), dict[str, str]()
+    store, decided, held = tondo.open(), dict[str, str](), dict[str, str]()
     for number, (path, (column, ahead)) in enumerate(TABLES.items()):
         folder = tmp_path / f"p{number}"
         lines = draft_project(
@@ -92,9 +92,11 @@ def test_public_tables_become_models(
         store.ingest(f"{folder.name}/{file.name.partition('.')[0]}", file)
         (family,) = (folder / "models").iterdir()
         done = store.train(
-            f"{folder.name}.{family.name}", project=folder, local=True, rounds=20, promote=True
+            f"{folder.name}.{family.name}", project=folder, local=True, rounds=100, promote=True
         )
-        assert done["promoted"], (path, done["why"])
+        if not done["promoted"]:
+            held[path] = done["why"]
+    assert not held
     assert "week, because week alone explains" in decided["lifelines/datasets/rossi.csv"]
 
 
