@@ -122,7 +122,7 @@ def move_alias(
     """Points an alias at a version; ``nothingToDo`` if it does so already.
 
     Raises Conflict for a champion that its gates held, or whose training has not ended, unless it
-    is forced for a reason.
+    is forced for a reason. ``remarks`` warn of a new champion that was never compared with the old.
     """
     if force and not reason:
         raise BadInput("a forced promotion needs a reason, for the record", "Add --reason.")
@@ -130,7 +130,9 @@ def move_alias(
         version = find_version(gallery, reference)
         current = registry.aliases_of(gallery.history(version.family)).get(alias)
         is_judged = alias == CHAMPION and not force and current != version.version
-        why = ""
+        why, remark = "", ""
+        if alias == CHAMPION and current is not None:
+            remark = _uncompared(version, find_version(gallery, f"{version.family}:{current}"))
         if is_judged:
             with platform.catalog() as catalog:
                 if is_open(catalog, version):
@@ -149,7 +151,22 @@ def move_alias(
     about = {"expect": current, "actor": whoami(), "reason": reason}
     with control(platform, who) as commands:
         alias_move: Data = commands.ask("move_alias", {**move, **about})
-    return alias_move
+    return {**alias_move, "remarks": [remark]} if remark else alias_move
+
+
+def _uncompared(version: ModelVersion, champion: ModelVersion) -> str:
+    """A warning if neither version was trained against the other; "" if one was."""
+    if champion.version in version.lineage.parents or version.version in champion.lineage.parents:
+        return ""
+    ours, theirs = (
+        "no score" if each.primary is None else f"{each.primary_metric} {each.primary:.4f}"
+        for each in (version, champion)
+    )
+    return (
+        f"{version.name} ({ours}) was never compared with {champion.name} ({theirs}), the champion "
+        "that it replaces. Each score is from that version's own test rows. To measure both on "
+        f"the same rows: tondo models compare {version.name} {champion.name}"
+    )
 
 
 def label(platform: Platform, reference: str, labels: Mapping[str, str | None], who: str) -> Data:

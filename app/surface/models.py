@@ -301,6 +301,8 @@ def promote(
     was = "nothing" if done["previous"] is None else f"version {done['previous']}"
     text = f"{alias} of {done['family']} is version {done['to']} now (was {was})"
     show_one(done, output, lambda: text)
+    for remark in done.get("remarks", ()):
+        note(f"warning: {remark}")
 
 
 @app.command()

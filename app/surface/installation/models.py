@@ -80,7 +80,8 @@ class Models(Calls):
     ) -> Result:
         """Points an alias at ``FAMILY:VERSION``; deployments that follow the alias move too.
 
-        A version that its gates held becomes champion only with ``force`` and a reason.
+        A version that its gates held becomes champion only with ``force`` and a reason. One that
+        was never compared with the champion is promoted with a warning, also found in ``remarks``.
         """
         version = self.model(reference)
         request = {"version": version["version"], "reason": reason, "force": force}
