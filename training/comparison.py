@@ -17,7 +17,7 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values
 from tondo.training.evaluation import Evaluation, outcomes
 from tondo.training.learned_rows import LearnedRows
-from tondo.training.metrics import Outcomes, measure
+from tondo.training.metrics import RISING, Outcomes, measure
 from tondo.training.package import Package
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
@@ -33,6 +33,7 @@ Join = Callable[[ServicePlan, pa.Table], pa.Table]
 """Adds a plan's features to rows with their time, keys and request fields; keeps their order."""
 FEWEST_ROWS = 30
 """If fewer test rows are new to the champion, they cannot tell which version is better."""
+_AUC_NOISE = 0.1
 
 
 def frame_of(
@@ -148,6 +149,34 @@ def compare_with_champion(
         return comparison
     note = f"the {len(unseen):,} of {total:,} test rows that the champion has not learned from"
     return replace(comparison, candidate=measure(candidate.outcomes, ours), note=note)
+
+
+def decline_remark(primary: str, now: Numbers, recorded: Numbers) -> str:
+    """A remark if the champion does so badly that the label may have changed; "" otherwise.
+
+    ``now`` has its metrics on the candidate's test rows, ``recorded`` those on its own.
+    """
+    for metric in ("auc", primary):
+        value, before = now.get(metric), recorded.get(metric)
+        if value is not None and _has_collapsed(metric, value, before):
+            own = "worse than chance" if before is None else f"but {before:.4f} on its own"
+            return (
+                f"The champion's {metric} is {value:.4f} on these test rows, {own}. The label or "
+                "the data may have changed since it was trained. If the label has, beating the "
+                "champion proves little, and callers will get predictions with a new meaning."
+            )
+    return ""
+
+
+def _has_collapsed(metric: str, value: float, before: float | None) -> bool:
+    """Whether a score has lost half of its lead over chance, or an error has doubled."""
+    if metric == "auc":
+        if before is None:
+            return value < 0.5 - _AUC_NOISE
+        return value < min((before + 0.5) / 2, before - _AUC_NOISE)
+    if before is None:
+        return False
+    return value < before / 2 if metric in RISING else value > 2 * before
 
 
 def unseen_rows(model: CanvasModel, test: Split, learned: LearnedRows | None) -> tuple[Ints, bool]:

@@ -33,13 +33,25 @@ class ConstantCheck:
         return self.problem or (self.doubt if gates.significance else "")
 
 
+class _Guessing(Predictions):
+    """Guesses each class as often as it occurs, which is the best macro F1 without any features."""
+
+    def metric(self, name: str, rows: Ints | None = None) -> float | None:
+        """The expected macro F1, so that the reference adds no noise of its own."""
+        labels = self.outcomes.label if rows is None else self.outcomes.label[rows]
+        known = labels[labels >= 0]
+        share = len(known) / len(labels)
+        return 2 * share / (1 + share) / max(len(np.unique(known)), 1)
+
+
 def check_against_constant(
     model: CanvasModel, dataset: Dataset, test: Floats, validation: Callable[[], Floats | None]
 ) -> ConstantCheck:
     """Compares a model's primary metric on the test rows with that of the best known constant.
 
     The constant is fitted to the training rows, to the validation rows, or to the rows and weights
-    that the model has learned from, whichever is best.
+    that the model has learned from, whichever is best. On macro F1, random guessing beats every
+    constant, so the model must beat that instead.
     ``test`` has the model's scores. Those of the ``validation`` rows are only computed if the test
     rows alone do not rule out chance. They are None if the model has learned those rows.
     """
@@ -53,6 +65,10 @@ def check_against_constant(
         weights = recency_weights(model, fitted) if is_weighted else None
         return constant_scores(answer, metric, fitted.label, scored.label, weights)
 
+    def reference(splits: Sequence[Split], scores: Floats) -> Predictions:
+        fixed = _predictions(answer, splits, scores)
+        return _Guessing(fixed.outcomes, answer) if metric == "f1" else fixed
+
     def lead(predictions: Predictions, other: Predictions) -> float:
         return advantage(metric, predictions.metric(metric) or 0.0, other.metric(metric) or 0.0)
 
@@ -62,13 +78,12 @@ def check_against_constant(
     learned = combined(dataset.train, dataset.validate) if model.refit else dataset.train
     alike = constant(learned, dataset.test, is_weighted=True)
     plain = (constant(fitted, dataset.test) for fitted in (dataset.train, dataset.validate))
-    constants = [_predictions(answer, [dataset.test], scores) for scores in (*plain, alike)]
+    constants = [reference([dataset.test], scores) for scores in (*plain, alike)]
     theirs = min(constants, key=lambda each: lead(ours, each))
     bound = theirs.metric(metric) or 0.0
+    rival = "random guessing" if isinstance(theirs, _Guessing) else "a constant prediction"
     if lead(ours, theirs) <= _ROUNDING * abs(bound):
-        return ConstantCheck(
-            f"{metric} {value:.4f} is no better than the {bound:.4f} of a constant prediction"
-        )
+        return ConstantCheck(f"{metric} {value:.4f} is no better than the {bound:.4f} of {rival}")
     if len(test) > 1 and answer.kind != "retrieval" and (test == test[0]).all():
         return ConstantCheck("it makes the same constant prediction for every test row")
     groups = groups_of(model, dataset.test.table)
@@ -79,12 +94,12 @@ def check_against_constant(
     before_refit = constant(dataset.train, dataset.validate, is_weighted=True)
     if (unseen := validation()) is not None and is_beyond_chance(
         _predictions(answer, splits, np.concatenate([unseen, test])),
-        _predictions(answer, splits, np.concatenate([before_refit, alike])),
+        reference(splits, np.concatenate([before_refit, alike])),
         np.concatenate([earlier + groups.max() + 1, groups]),
     ):
         return ConstantCheck()
     return ConstantCheck(
-        doubt=f"{metric} {value:.4f} is so close to the {bound:.4f} of a constant prediction that "
+        doubt=f"{metric} {value:.4f} is so close to the {bound:.4f} of {rival} that "
         "the difference may be chance"
     )
 

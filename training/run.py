@@ -23,6 +23,7 @@ from tondo.training.comparison import (
     Comparison,
     Join,
     compare_with_champion,
+    decline_remark,
     evaluate_baseline,
     frame_of,
 )
@@ -91,6 +92,8 @@ class RunInputs:
     """The rows that the champion has learned from, on which it is not compared."""
     most_lost: float = math.inf
     """How much worse than the champion, as a share, a version may be whatever its gates allow."""
+    champion_recorded: Mapping[str, float | None] = field(default_factory=dict)
+    """The champion's metrics on its own test rows."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -248,6 +251,9 @@ def _gated(
         decision = despite if isinstance(despite, Promote) else decision
     useless = constant.why_held(model.gates)
     remarks = [f"The champion was compared on {comparison.note}."] if comparison.note else []
+    measured_now = comparison.champion or comparison.flattered or {}
+    if decline := decline_remark(model.metric, measured_now, inputs.champion_recorded):
+        remarks.append(decline)
     if useless and isinstance(decision, Promote):
         decision = Hold(useless)
     elif constant.problem or constant.doubt:

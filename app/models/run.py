@@ -217,16 +217,18 @@ class Run:
         rows, champion, learned = self._rows, None, None
         most_lost = self.platform.settings.training.max_loss
         version: ModelVersion | None = None
+        recorded: dict[str, float | None] = {}
         with suppress(NotFound), self.platform.catalog() as catalog:
             version = in_production(catalog, gallery, self.model.family)
         if version is not None:
             champion = load_package(self.platform.artifacts().path(version.digest), version.digest)
             learned = learned_rows(version, self.platform.home.training_sets)
+            recorded = {name: version.metric(name) for name in ("auc", self.model.metric)}
         if self.recorded_inputs is not None:
             inputs = self.recorded_inputs
             join = rows.champion_join(inputs.frames.values())
             inputs = replace(inputs, champion=champion, champion_learned=learned, join=join)
-            return replace(inputs, most_lost=most_lost)
+            return replace(inputs, most_lost=most_lost, champion_recorded=recorded)
         plans = rows.plans()
         frames = rows.frames(plans, champion, gallery)
         number = aliases_of(gallery.history(self.model.family)).get(CHAMPION)
@@ -242,6 +244,7 @@ class Run:
             join=rows.champion_join(frames.values()),
             champion_learned=learned,
             most_lost=most_lost,
+            champion_recorded=recorded,
         )
 
     def _caching(self) -> Caching | None:

@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+import tondo as python_api
 from tests.learnable_flights import MINUTE, START
 from tests.trained import tried_here
 from tests.unit.conftest import create_table, times
@@ -105,3 +106,28 @@ def test_rows_that_the_champion_learned_from_are_left_out(tondo: Any, shop: Path
     assert second["champion"] == first["metrics"]
     assert "400 of 1,000 test rows" in second["why"]
     assert "on the same 400 rows" in tondo("models", "compare", "shop.fraud:1", "shop.fraud:2").err
+
+
+@pytest.mark.thorough
+def test_doubtful_changes_of_champion_come_with_a_warning(tondo: Any, shop: Path) -> None:
+    """That is a version that was never compared with the champion, or one for another label."""
+    model, train = shop / "models" / "fraud" / "model.py", ("train", "shop.fraud", "--local")
+    model.write_text(MODEL.format(served=""))
+    assert tondo("apply", shop, "--yes").code == 0
+    create_table(open_platform().lake(), "lake.payments", payments())
+    with tried_here():
+        first = tondo(*train, "--set", "rounds=2", "-o", "json").data
+        second = tondo(*train, "--promote", "-o", "json").data
+        ran = tondo("models", "promote", "shop.fraud:1")
+        assert ran.code == 0
+        assert f"warning: shop.fraud:1 (auc {first['value']:.4f}) was never compared" in ran.err
+        assert f"shop.fraud:2 (auc {second['value']:.4f})" in ran.err
+        assert "tondo models compare shop.fraud:1 shop.fraud:2" in ran.err
+        assert "never compared" in python_api.open().promote("shop.fraud:2")["remarks"][0]
+        assert "may have changed" not in str(tondo(*train, "-o", "json").data["remarks"])
+        for version in (3, 2):  # 3 was trained against 2
+            ran = tondo("models", "promote", f"shop.fraud:{version}")
+            assert (ran.code, "never compared" in ran.err) == (0, False)
+        model.write_text(MODEL.format(served="").replace("> 10.0", "<= 10.0"))
+        remarks = tondo(*train, "-o", "json").data["remarks"]
+    assert f"but {second['value']:.4f} on its own. The label" in " ".join(remarks)

@@ -27,6 +27,7 @@ from tondo.features.testing import ManualClock
 from tondo.training import scores, steps
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.canvas import CanvasModel, Gates, RandomSplit, Spine, TimeSplit
+from tondo.training.comparison import decline_remark
 from tondo.training.constant import ConstantCheck, check_against_constant
 from tondo.training.dataset import Dataset, Split, TrainingFrame, split_rows
 from tondo.training.gallery import MemoryGallery
@@ -111,8 +112,38 @@ def test_a_model_must_beat_a_constant(kind: str, metric: str) -> None:
     """This holds for every kind of answer and each of its metrics."""
     assert checked(kind, metric, 1.0, 0.2, 0) == ConstantCheck()
     if kind != "retrieval":
-        assert "constant prediction" in checked(kind, metric, 0.0, 0.0, 0).problem
-        assert "constant prediction" in checked(kind, metric, -1.0, 0.2, 0).problem
+        rival = "random guessing" if metric == "f1" else "constant prediction"
+        assert rival in checked(kind, metric, 0.0, 0.0, 0).problem
+        assert rival in checked(kind, metric, -1.0, 0.2, 0).problem
+
+
+def test_noise_does_not_pass_on_f1() -> None:
+    """Noise spreads its guesses over the classes, which gives a better F1 than any constant."""
+    passed = sum(checked("classes", "f1", 0.0, 1.0, seed) == ConstantCheck() for seed in range(40))
+    assert passed <= 4
+    assert "the 0.3333 of random guessing" in checked("classes", "f1", 0.0, 0.0, 0).problem
+
+
+@pytest.mark.parametrize(
+    ("metric", "now", "recorded", "words"),
+    [
+        ("auc", 0.2, 0.8, "0.2000 on these test rows, but 0.8000 on its own"),
+        ("auc", 0.6, 0.9, "but 0.9000"),
+        ("auc", 0.3, None, "worse than chance"),
+        ("rmse", 9.0, 2.0, "but 2.0000"),
+        ("accuracy", 0.3, 0.9, "but 0.9000"),
+        ("auc", 0.75, 0.9, ""),
+        ("auc", 0.49, 0.55, ""),
+        ("rmse", 1.0, 3.0, ""),
+        ("rmse", 9.0, None, ""),
+    ],
+)
+def test_a_champion_that_collapses_is_remarked_on(
+    metric: str, now: float, recorded: float | None, words: str
+) -> None:
+    """That is a sign of a changed label, which an ordinary decline is not."""
+    remark = decline_remark(metric, {metric: now}, {metric: recorded})
+    assert words in remark if words else not remark
 
 
 @pytest.mark.thorough
