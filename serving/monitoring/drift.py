@@ -276,6 +276,9 @@ def _compare(
     of: tuple[str, str], reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
 ) -> FeatureDrift:
     commonest = window.commonest if reference.has_texts else None
+    missing_floor = policy.missing_floor
+    if not reference.present:  # every value is then one that training never had
+        missing_floor = min(missing_floor, policy.outside_floor)
     return FeatureDrift(
         feature=of[0],
         segment=of[1],
@@ -283,7 +286,7 @@ def _compare(
         psi_threshold=max(psi_threshold(reference, window, alpha), policy.psi_floor),
         missing=_share(window),
         missing_reference=_share(reference),
-        missing_threshold=max(_missing_threshold(reference, window, alpha), policy.missing_floor),
+        missing_threshold=max(_missing_threshold(reference, window, alpha), missing_floor),
         rows=window.total,
         outside=None if reference.limits is None else window.outside / max(1, window.present),
         outside_threshold=_outside_threshold(reference, window, alpha, policy.outside_floor),
