@@ -397,6 +397,8 @@ class _Maker:
                 "value": ({"objective": "poisson"}, {"objective": "huber"}, {"reg_sqrt": True}),
             }[self.made.answer],
         )
+        if options.get("objective") == "multiclassova":
+            self.made.refusal = "objective multiclass"
         kind = lightgbm.LGBMClassifier if self.meanings else lightgbm.LGBMRegressor
         model = kind(n_estimators=6, num_leaves=8, verbose=-1, n_jobs=1, **options)
         model.fit(self.frame(self.training), labels)

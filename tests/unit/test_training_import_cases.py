@@ -30,7 +30,7 @@ from tests.unit.test_training_generated_models import imported, in_a_batch, prep
 from tondo.features import col
 from tondo.features.errors import BadInput, TondoError
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.package.class_matching import ClassOptions, match_classes
+from tondo.training.package.class_matching import ClassOptions, confirm_match, match_classes
 from tondo.training.package.contributions import contributions
 from tondo.training.package.own_code.estimator import answers
 from tondo.training.trainers.estimators import pickled
@@ -338,3 +338,30 @@ def test_onnx_doubles_that_float32_would_change_are_refused(tmp_path: Path) -> N
     )
     content = exported(model, [("X", DoubleTensorType([None, 1]))])
     assert "than float32 has" in refusal(case_of(content, tmp_path / "m.onnx", ["stamp"], "value"))
+
+
+def test_the_hint_suggests_no_order_of_classes() -> None:
+    """A wrong example would be copied, and swap the classes."""
+    with pytest.raises(BadInput) as refused:
+        match_classes(["x", "y", "z"], Answer("classes", ("a", "b", "c")), ClassOptions())
+    assert "--classes with the family's classes (a, b, c), separated" in refused.value.hint
+
+
+def test_targets_that_are_matched_by_position_are_remarked_on() -> None:
+    """Nothing in a model says which output is which target."""
+    rows = np.zeros((3, 2))
+    remark = confirm_match(None, Answer("values", ("width", "height")), rows, rows)
+    assert "by position, as width, height" in remark
+    assert not confirm_match(None, Answer("value"), rows[:, 0], rows[:, 0])
+
+
+@pytest.mark.parametrize("form", ["file", "estimator", "booster"])
+def test_a_one_vs_all_model_is_not_called_damaged(form: str, tmp_path: Path) -> None:
+    """It is refused for its objective."""
+    model = lightgbm.LGBMClassifier(objective="multiclassova", verbose=-1, **TREES)
+    model.fit(OWN[["items"]], OWN["items"] % 3)
+    file = tmp_path / ("m.txt" if form == "file" else "m.joblib")
+    case = case_of(model.booster_ if form == "booster" else model, file, ["items"], "classes")
+    case.rows["y"] = np.arange(len(FAMILY)) % 3
+    with pytest.raises(BadInput, match="objective multiclassova scores each class on its own"):
+        imported(case, tmp_path)

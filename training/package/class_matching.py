@@ -73,8 +73,14 @@ def match_classes(
 def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labels: Floats) -> str:
     """Tests a match with the matched scores of labeled rows, and returns a remark or "".
 
-    Raises BadInput if the rows contradict a match that was only assumed.
+    Raises BadInput if the rows contradict a match that was only assumed. Several targets have no
+    match, as models do not name them; the remark says how they are read.
     """
+    if answer.kind == "values" and not answer.is_single:
+        return (
+            f"its outputs are matched with the targets by position, as {listed(answer.names)}. If "
+            "it was fitted in another order, reorder the label in model.py and import it again"
+        )
     if match is None or match.is_chosen:
         return ""
     if answer.kind == "probability":
@@ -182,9 +188,10 @@ def _match_all(
 
 
 def _classes_hint(family: Sequence[str]) -> str:
+    # An example would be copied, and any order but the right one swaps classes.
     return (
-        "List the family's classes in the order of the model's, e.g. --classes "
-        f"{shlex.quote(','.join(reversed(family)))}"
+        f"Pass --classes with the family's classes ({listed(family)}), separated by commas, in "
+        "the order of the model's: first the one that its first class stands for, and so on."
     )
 
 

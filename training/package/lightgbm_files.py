@@ -12,12 +12,14 @@ import numpy as np
 import orjson
 
 from tondo.features.errors import BadInput, DamagedData
+from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
 
 _TREE, _END = "\nTree=", "\nend of trees"
 _SCORES = ("leaf_value", "internal_value", "leaf_const", "leaf_coeff")
+_ONE_VS_ALL = ("multiclassova", "multiclass_ova", "ova", "ovr")
 _LARGEST = float(np.finfo(np.float32).max)
 
 
@@ -31,6 +33,17 @@ def quantile_levels(text: str) -> list[float]:
     """The level of a model's quantile; empty if the file has none."""
     level = re.search(r"^\[alpha: ([\d.]+)\]", text, re.MULTILINE)
     return [float(level[1])] if level and field(text, "objective")[:1] == ["quantile"] else []
+
+
+def check_objective(objective: object, answer: Answer) -> None:
+    """Raises BadInput for a one-vs-all model where class probabilities must add up to 1."""
+    if objective in _ONE_VS_ALL and answer.kind == "classes":
+        raise BadInput(
+            f"the model's objective {objective} scores each class on its own, so its "
+            "probabilities do not add up to 1",
+            "Fit it with the objective multiclass, or divide each row by its sum in a class for "
+            "custom_model.",
+        )
 
 
 def split_thresholds(text: str) -> dict[int, Floats]:

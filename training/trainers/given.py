@@ -196,6 +196,8 @@ def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
 
 def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     text = file.read_text("utf-8")
+    for objective in lightgbm_files.field(text, "objective")[:1]:
+        lightgbm_files.check_objective(objective, dataset.answer)
     _check_count(len(lightgbm_files.field(text, "feature_names")), dataset.columns)
     _check_levels(lightgbm_files.quantile_levels(text), dataset.answer)
     categories = lightgbm_files.stored_categories(text, _by_input(dataset.columns), rows)

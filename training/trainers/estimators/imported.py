@@ -18,6 +18,7 @@ from tondo.training.package.columns import MatrixColumn, compile_table
 from tondo.training.package.file_columns import has_names, match_columns
 from tondo.training.package.fitted_types import as_numbers
 from tondo.training.package.intake import KINDS, Expected, GivenModel, tried
+from tondo.training.package.lightgbm_files import check_objective
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.trainers.estimators.forms import (
     encoder_categories,
@@ -51,6 +52,9 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     dataset = reading(dataset, used, _input_count(estimator))
     if is_booster and library == "xgboost":  # it reads no data frames, and has nothing but its file
         return _native(estimator, library, dataset, options, ())
+    if library == "lightgbm":
+        settings = estimator.params if is_booster else vars(estimator)
+        check_objective(settings.get("objective"), dataset.answer)
     classes = _classes(estimator, dataset, is_booster=is_booster)
     match = match_classes(classes, dataset.answer, options.classes)
     readers = readers_of(estimator, names or [column.name for column in dataset.inputs])
