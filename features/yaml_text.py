@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Hashable
 from datetime import date, datetime
-from typing import Any
+from typing import Any, cast
 
 import yaml
 
@@ -55,6 +55,17 @@ def _mapped(data: Any, convert: Callable[[Unquoted], Any]) -> Any:
 
 class Loader(yaml.SafeLoader):
     """PyYAML's safe loader with the rules of this module."""
+
+    def compose_scalar_node(self, anchor: Any) -> yaml.ScalarNode:
+        """The node of a scalar. Raises YAMLError for an unknown tag.
+
+        PyYAML drops a bare ``!``, which would turn the condition ``! expired`` into its opposite.
+        """
+        tag = cast("Any", self).peek_event().tag
+        node = super().compose_scalar_node(anchor)
+        if tag is not None and tag not in self.yaml_constructors:
+            raise _error("a value that starts with ! is read as a tag; put it in quotes", node)
+        return node
 
     def construct_document(self, node: yaml.Node) -> Any:
         """The data of a document. Raises YAMLError for a key that has two different values."""

@@ -21,6 +21,7 @@ from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.table_owners import check_new_tables
+from tondo.app.projects.blank_fields import blank_fields
 from tondo.app.projects.history_notes import with_history_notes
 from tondo.app.projects.loading import check_against_tables, load_path, load_paths
 from tondo.app.projects.references import unknown_references
@@ -172,6 +173,7 @@ def _with_consequences(changes: Sequence[Data], planned: Sequence[Data]) -> list
 def _with_references(platform: Platform, resources: Sequence[Resource], planned: Data) -> Data:
     """The plan with what the control plane does not know: unknown names, and missing history."""
     names = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
+    names += blank_fields(resources)
     return _with_warnings(with_history_notes(platform, resources, planned), names)
 
 

@@ -172,3 +172,11 @@ def test_values_on_the_command_line() -> None:
         with pytest.raises(BadInput):
             read_settings(setting)
     assert read_space({"eta": "1e-3,0.10"})[0]["eta"].ends() == (0.001, 0.1)
+
+
+@pytest.mark.parametrize("text", ["! champion", "!champion", "!", "! 'a'", "!!champion"])
+def test_a_value_that_starts_with_an_exclamation_mark_needs_quotes(text: str) -> None:
+    """Dropping the mark would give a condition the opposite meaning."""
+    with pytest.raises(BadInput, match="put it in quotes"):
+        spec_of("Rule", f"\n  given: m\n  when: version\n  only_if: {text}")
+    assert read_yaml_text(f'a: "{text}"\nb: !!str c') == {"a": text, "b": "c"}
