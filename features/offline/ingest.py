@@ -31,7 +31,13 @@ from tondo.features.offline.lake import (
     source_table,
 )
 from tondo.features.offline.open_schema import Needed, with_open_schema
-from tondo.features.offline.replacing import losses, refuse_emptying, refuse_reviving, rows_by_day
+from tondo.features.offline.replacing import (
+    losses,
+    refuse_emptying,
+    refuse_reviving,
+    rows_by_day,
+    utc_day_remarks,
+)
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_files, file_digest
@@ -444,11 +450,12 @@ def replace_range(
     time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
     old_days = rows_by_day(rows[time] for rows in table.pieces(table.latest(), [time], old))
     new_days = Counter[int]()
+    about_day = tuple(utc_day_remarks(span, (format or Format()).over(source.format).zone))
 
     def checked(known: KnownRows) -> Iterator[pa.Table]:
         is_elsewhere = known.ids_outside(*span)
         rivals = []
-        for rows in _within(source, span, typed_pieces(intake, screen, progress)):
+        for rows in _within(source, span, typed_pieces(intake, screen, progress), about_day):
             new_days.update(rows_by_day([rows[time]]))
             if source.event_id:
                 rivals.append(rows.filter(pa.array(is_elsewhere(rows))))
@@ -466,6 +473,7 @@ def replace_range(
     report = intake.report(screen.counts, result.snapshot or lake.describe(source.table).snapshot)
     remarks = (
         *report.remarks,
+        *about_day,
         *losses(source.table, old_days, new_days),
         *_elsewhere(source, screen.counts["elsewhere"]),
     )
@@ -487,7 +495,9 @@ def _elsewhere(source: Source, count: int) -> Iterator[str]:
         )
 
 
-def _within(source: Source, span: Range, pieces: Iterator[pa.Table]) -> Iterator[pa.Table]:
+def _within(
+    source: Source, span: Range, pieces: Iterator[pa.Table], remarks: Sequence[str]
+) -> Iterator[pa.Table]:
     first, end = span
     for rows in pieces:
         times = rows.column(source.event_time).cast(pa.int64())
@@ -496,6 +506,7 @@ def _within(source: Source, span: Range, pieces: Iterator[pa.Table]) -> Iterator
             time = rows.filter(outside).column(source.event_time)[0].as_py()
             raise BadInput(
                 f"a row has {source.event_time} {time}, which is outside the range to replace",
-                "Widen the range to cover all rows of the files, or remove the rows outside it.",
+                "Widen the range to cover all rows of the files, or remove the rows outside it."
+                + "".join(f" {remark}" for remark in remarks),
             )
         yield rows

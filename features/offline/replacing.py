@@ -8,6 +8,7 @@ from datetime import date, timedelta
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.algebra.view import counting, micros, typed_columns
 from tondo.features.durations import DAY
@@ -119,3 +120,20 @@ def _days(days: Iterable[int]) -> str:
     ordered = sorted(days)
     shown = ", ".join(str(date(1970, 1, 1) + timedelta(day)) for day in ordered[:_SHOWN])
     return f"{shown} and {len(ordered) - _SHOWN:,} more days" if len(ordered) > _SHOWN else shown
+
+
+def utc_day_remarks(span: tuple[int, int], zone: str | None) -> Iterator[str]:
+    """A remark if the range is a UTC day, and that is not the day in the zone of the rows."""
+    first, end = span
+    if zone is None or first % DAY or end - first != DAY:
+        return
+    midnights = pa.array(span, pa.timestamp("us"))
+    local = pc.assume_timezone(midnights, zone, ambiguous="earliest", nonexistent="latest")
+    if local.cast(pa.int64()).to_pylist() == [first, end]:
+        return
+    start, stop = pa.array(span, pa.timestamp("us", zone)).to_pylist()
+    yield (
+        f"{midnights[0].as_py():%Y-%m-%d} is a day in UTC: in {zone}, it runs from "
+        f"{start:%Y-%m-%d %H:%M} to {stop:%Y-%m-%d %H:%M}. For the local day, use --replace "
+        + "/".join(time.isoformat() for time in local.to_pylist())
+    )
