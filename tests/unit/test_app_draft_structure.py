@@ -453,3 +453,52 @@ def test_strong_honest_columns_stay(draft: Drafter, random: np.random.Generator,
     if kind == "clusters":
         a, b = a + 0.2 * b + 2 * label, a - 0.2 * b - 2 * label
     assert "Left out" not in draft({"cases": {"a": a, "b": b, "y": label}}).said
+
+
+@pytest.mark.parametrize("dates", [["Mar-24", "Apr-24", "May-24"], [970311, 971130, 980102]])
+def test_times_that_cannot_be_read_are_questioned_and_not_added_up(
+    draft: Drafter, random: np.random.Generator, dates: list[Any]
+) -> None:
+    """Their table gets the warning that all its rows count, even if they belong to one row."""
+    name = "period" if isinstance(dates[0], str) else "date"
+    fees = {
+        "loan_id": random.integers(0, ROWS, 3 * ROWS),
+        name: random.choice(dates, 3 * ROWS),
+        "fee": random.uniform(1, 9, 3 * ROWS),
+    }
+    drafted = draft({"loans": loans(random, loan_id=np.arange(ROWS)), "fees": fees})
+    assert "fees has no time, so all its rows count" in drafted.said
+    assert f"is fees.{name} a time?" in drafted.said
+    assert drafted.reads("fee_sum")
+    assert f'"{name}_' not in drafted.definitions
+
+
+def test_a_shared_column_completes_a_key(draft: Drafter, random: np.random.Generator) -> None:
+    """The readers of two libraries have the same numbers, and are not added up."""
+    cards = {
+        "site": np.repeat([10, 20], 60),
+        "reader_id": np.tile(np.arange(60), 2),
+        "allowance": random.uniform(1, 9, 120),
+    }
+    keys = {"site": random.choice([10, 20], ROWS), "reader_id": random.integers(0, 60, ROWS)}
+    drafted = draft({"loans": loans(random, **keys), "cards": cards})
+    assert drafted.reads("allowance")
+    assert "cards_summary" not in drafted.said
+    drafted.load()
+
+
+def test_totals_without_a_time_are_named(draft: Drafter, random: np.random.Generator) -> None:
+    """They are as of the export, so they may include the outcome."""
+    readers = {
+        "reader_id": np.arange(60),
+        "total_fines": random.uniform(0, 50, 60),
+        "discount": random.uniform(0, 1, 60),
+    }
+    table = loans(random, reader_id=random.integers(0, 60, ROWS))
+    assert "like totals: readers.total_fines." in draft({"loans": table, "readers": readers}).said
+
+
+def test_a_trailing_minus_is_reported(draft: Drafter, random: np.random.Generator) -> None:
+    """Such amounts are not read as numbers."""
+    fees = [f"{row}.50{'-' * (row % 2)}" for row in range(ROWS)]
+    assert "has its minus sign at the end" in draft({"loans": loans(random, fee=fees)}).said

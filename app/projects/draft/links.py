@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.event_times import event_time
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
 from tondo.app.projects.draft.ids import as_key, is_named_id, is_row_id
 from tondo.app.projects.draft.key_names import (
@@ -23,7 +24,7 @@ from tondo.app.projects.draft.key_names import (
     stem,
     table_stems,
 )
-from tondo.app.projects.draft.measures import matching_rows, take
+from tondo.app.projects.draft.measures import count_groups, key_codes, matching_rows, take
 from tondo.app.projects.draft.other_rows import has_other_rows
 from tondo.app.projects.draft.tables import Column, Table
 
@@ -224,7 +225,47 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
             links.certain.append(link)
     links.possible = [link for link in links.possible if link not in links.certain]
     links.certain += _siblings(links.certain, keys)
+    for table, other in itertools.permutations(tables, 2):
+        if other is not main:
+            _complete_key(table, other, candidates, links)
     return links
+
+
+def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:
+    """Links a column of both tables that, with those already linked, identifies the other's rows.
+
+    A customer number may only be unique within a company, whose column is not named like a key.
+    """
+    pairs = links.between(table.name, other.name)
+    if not pairs or event_time(other, known=_SOME):
+        return
+    ours, theirs = ([pair[side] for pair in pairs] for side in (0, 1))
+    if other.rows - count_groups(key_codes(other, theirs)) < _ENOUGH_VALUES:
+        return
+    if count_groups(key_codes(table, ours)) == table.rows:  # the other has the parts of each row
+        return
+    by_name = {key.name: key for key in keys}
+
+    def matches(*more: str) -> float:
+        here = [as_key(table.columns[name]) for name in (*ours, *more)]
+        there = [as_key(other.columns[name]) for name in (*theirs, *more)]
+        if any(a.dtype != b.dtype for a, b in zip(here, there, strict=True)):
+            return 0.0
+        return float((matching_rows(here, there) >= 0).mean())
+
+    for name in (name for name in other.columns if name not in (*ours, *theirs)):
+        source, target = by_name.get((table.name, name)), by_name.get((other.name, name))
+        if source is None or target is None or target.column.distinct > _MOST * other.rows:
+            continue
+        if count_groups(key_codes(other, [*theirs, name])) < other.rows:
+            continue
+        link = Link(source.name, target.name, is_likely=True)
+        if matches(name) > max(_MOST, _NEARLY_ALL * matches()):
+            links.certain.append(link)
+            links.possible = [each for each in links.possible if each != link]
+            return
+        if source.overlap(target) >= _MOST and link not in links.possible:
+            links.possible.append(link)
 
 
 def _link_by_names(keys: Sequence[_Key], links: Links) -> None:

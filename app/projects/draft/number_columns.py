@@ -39,7 +39,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     unit = _unit(values)
     bare = replace(values, texts=without_unit(values.texts, unit)) if unit else values
     if bare.share(_NUMBER) < MOSTLY:
-        return _with_several_units(raw, values)
+        return _with_trailing_minus(raw, values) or _with_several_units(raw, values)
     # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
     if bare.share(CODES) * bare.rows > (0 if is_named_like_an_id(raw.name) else 1):
         return None
@@ -91,6 +91,14 @@ def _units(values: Values) -> Counter[str]:
         if text.strip() != "0":  # zero is often written without its unit
             units[unit_of(text)] += count
     return units or Counter({"": 1})
+
+
+def _with_trailing_minus(raw: RawColumn, values: Values) -> Finding | None:
+    """A note for amounts such as 123.45-, which accounting systems write."""
+    negative = values.texts.filter(pc.match_substring_regex(values.texts, r"\d-\s*$"))
+    if not len(negative) or values.share(r"^\s*\d[\d.,]*-?\s*$") < MOSTLY:
+        return None
+    return _as_text(raw, negative[0].as_py(), "has its minus sign at the end")
 
 
 def _with_several_units(raw: RawColumn, values: Values) -> Finding | None:

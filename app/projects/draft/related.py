@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
@@ -46,6 +47,7 @@ from tondo.app.projects.draft.preparing import (
 from tondo.app.projects.draft.routes import TOO_LARGE, Routes, time_of_events
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.tables import Column, Table
+from tondo.app.projects.draft.unread_times import unread_time_notes
 from tondo.app.projects.draft.views import Facts, History, fitting_windows, usual_window
 from tondo.features.durations import DAY
 from tondo.training.leaks import TOO_GOOD
@@ -53,6 +55,10 @@ from tondo.training.leaks import TOO_GOOD
 _FEW, _NEARLY_ALL = 0.02, 0.98
 _MOST_AGGREGATED = 12
 _AS_GOOD_AS_THE_OUTCOME = 0.999
+_TOTAL = re.compile(
+    r"lifetime|cumul|total|to_date|so_far"
+    r"|(^|_)(c?ltv|clv|ytd|sum|count|cnt|num|n|avg|average|mean|spent|spend|revenue|balance)(_|$)"
+)
 
 
 class _Unusable(Exception):
@@ -77,6 +83,9 @@ class Related:
         self._moments = (
             numbers(take(main.columns[time], rows)) if time else np.full(len(rows), np.inf)
         )
+        for name in (main.name, *routes.previous):
+            for note in unread_time_notes(routes.tables[name]):
+                screening.note(note)
         for name, joins in routes.joins.items():
             reasons = []
             for join in joins:
@@ -86,6 +95,9 @@ class Related:
                     reasons.append(str(reason))
             if len(reasons) == len(joins):
                 routes.unused[name] = reasons[0]
+        for name in routes.added_up:
+            if routes.merged[name] not in routes.unused:
+                self._note_all_rows_count(name)
 
     def with_own_sources(self, all_facts: Sequence[Facts]) -> Iterator[Facts]:
         """The facts, from a copy without an event time if their table's would hide them.
@@ -144,11 +156,13 @@ class Related:
             self._add_events(table, join, time)
         else:
             self._add_summary(table, join)
-            if self._time and not is_unique(self._main, join.columns):
-                self._screening.note(
-                    f"Check: {table.name} has no time, so all its rows count, even if they were "
-                    f"added after {self._time}."
-                )
+            self._note_all_rows_count(table.name)
+
+    def _note_all_rows_count(self, name: str) -> None:
+        self._screening.note(
+            f"Check: {name} has no time, so all its rows count, even if they were added after "
+            f"{self._time or 'the outcome'}."
+        )
 
     def _keys(self, join: Join) -> list[Column]:
         """The keys of the rows of the evidence."""
@@ -193,6 +207,24 @@ class Related:
                 why = f"it tells whether there is a {later}, which is often later than {self._time}"
                 reasons.setdefault(name, why)
         self._add_facts(table, join, time, rows, reasons)
+        if not time:
+            self._note_totals(self.facts[-1])
+
+    def _note_totals(self, facts: Facts) -> None:
+        """A total as of the export may include the very row whose outcome is predicted."""
+        table, screening = facts.table, self._screening
+        totals = [
+            screening.label(table.name, name)
+            for name in facts.features
+            if is_number(table.columns[name]) and not screening.keeps(table.name, name)
+            if _TOTAL.search(screening.label(table.name, name).rpartition(".")[2])
+        ]
+        if totals:
+            screening.note(
+                f"Check: {table.name} has only today's values, and these look like totals: "
+                f"{', '.join(totals)}. If they include the outcome or later rows of "
+                f"{self._main.name}, the score is too high: remove them from definitions.py."
+            )
 
     def _add_versions(self, table: Table, join: Join, validity: Validity) -> None:
         rows = self._past(table, join, validity.start).latest()

@@ -20,6 +20,7 @@ from tondo.app.projects.draft.preparing import (
     with_lookups,
 )
 from tondo.app.projects.draft.tables import Table
+from tondo.app.projects.draft.unread_times import is_unread_time
 
 _MOSTLY = 0.5
 TOO_LARGE = "it is too large to prepare here: join or add up its rows in your database first"
@@ -32,7 +33,8 @@ class Routes:
     ``merged`` maps a table to the one that now has its columns, and ``origins`` maps such a column
     to the original. ``changes`` says what a table has that its files have not. ``unused`` has the
     reasons why linked tables cannot be used. ``previous`` has the table from which each is
-    reached, and ``followed`` the pairs of columns on the way, the nearer one first.
+    reached, and ``followed`` the pairs of columns on the way, the nearer one first. ``added_up``
+    has the distant tables without a time whose totals were merged into another.
     """
 
     tables: dict[str, Table]
@@ -44,6 +46,7 @@ class Routes:
     unused: dict[str, str] = field(default_factory=dict)
     previous: dict[str, str] = field(default_factory=dict)
     followed: list[tuple[ColumnName, ColumnName]] = field(default_factory=list)
+    added_up: list[str] = field(default_factory=list)
 
     def is_id(self, table: str, name: str) -> bool:
         """Whether a column identifies something, so that its size means nothing."""
@@ -58,7 +61,7 @@ class Routes:
             name
             for name, column in self.tables[table].columns.items()
             if column.dtype != "time" and "<" not in column.dtype and column.distinct > 1
-            if not self.is_id(table, name)
+            if not (self.is_id(table, name) or is_unread_time(column))
         ]
 
 
@@ -187,6 +190,8 @@ def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lo
             routes.merged[name] = into
     if name not in routes.merged:
         routes.unused[name] = "it has only keys, names and times"
+    elif not is_lookup:
+        routes.added_up.append(name)
 
 
 def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
