@@ -5,10 +5,13 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-_TEXT = """\
-# Data, which can be large or confidential
+_DATA = """\
+# Your data, which can be large or confidential. `ray job submit` skips it too, unless you set
+# RAY_RUNTIME_ENV_IGNORE_GITIGNORE=1.
 /data/
 
+"""
+_STATE = """\
 # Tondo's local state: the lake, models and API keys
 .tondo/
 
@@ -19,7 +22,10 @@ __pycache__/
 """
 
 
-def write_gitignore(folder: Path) -> None:
-    """Keeps a project's data and local state out of Git. An existing file stays as it is."""
+def write_gitignore(folder: Path, *, has_own_data: bool) -> None:
+    """Keeps local state and the user's own data out of Git. An existing file stays as it is.
+
+    The sample data of a template is not ignored, so that a clone or a Ray job can deploy it.
+    """
     with suppress(FileExistsError), (folder / ".gitignore").open("x", encoding="utf-8") as file:
-        file.write(_TEXT)
+        file.write(_DATA + _STATE if has_own_data else _STATE)

@@ -155,7 +155,7 @@ def make_project(folder: Path, template: str, now: datetime) -> str:
     for file in folder.rglob("*.*"):
         if not file.relative_to(folder).parts[0].startswith("."):
             file.write_text(Template(file.read_text("utf-8")).substitute(words), "utf-8")
-    write_gitignore(folder)
+    write_gitignore(folder, has_own_data=False)
     (folder / "data").mkdir()
     starter.write_data(folder / "data", today - _HISTORY, now)
     return name

@@ -375,7 +375,7 @@ def test_calendar_features_use_the_named_zone(tmp_path: Path) -> None:
 
 
 def test_git_ignores_data_and_local_state(tmp_path: Path) -> None:
-    """In projects from data and from templates. An existing .gitignore stays as it is."""
+    """Except a template's sample data. An existing .gitignore stays as it is."""
     draft(tmp_path / "own", write(tmp_path / "bookings.csv", bookings()))
     make_project(tmp_path / "made", "classification", START)
     for project in (tmp_path / "own", tmp_path / "made"):
@@ -385,7 +385,8 @@ def test_git_ignores_data_and_local_state(tmp_path: Path) -> None:
         command = ["git", "ls-files", "--others", "--exclude-standard"]
         names = subprocess.check_output(command, cwd=project, text=True).split()
         assert "definitions.py" in names
-        assert not [name for name in names if name.startswith(("data/", ".tondo/"))]
+        assert not any(name.startswith(".tondo/") for name in names)
+        assert any(name.startswith("data/") for name in names) == (project.name == "made")
     (tmp_path / "new").mkdir()
     (tmp_path / "new" / ".gitignore").write_text("$secret\n")
     make_project(tmp_path / "new", "classification", START)

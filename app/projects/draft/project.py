@@ -59,7 +59,7 @@ def draft_project(
     for path, text in texts.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
         (folder / path).write_text(text, "utf-8")
-    write_gitignore(folder)
+    write_gitignore(folder, has_own_data=True)
     (folder / "data").mkdir()
     for table, _ in choices.sources().values():
         if table.name in choices.prepared:
