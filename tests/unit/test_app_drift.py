@@ -452,7 +452,9 @@ def test_what_replicas_count_tells_the_same_as_the_log(platform: Platform) -> No
     expected = compare_rows(package, stormy, spec)
     seen = Seen(0, 1, dict(zip(watched.edges, counts, strict=True)))
     assert seen.rows == stormy.num_rows
-    assert compare_counts(package, seen, spec) == expected
+    # Replicas count all new categories together, so only the log has the most frequent one.
+    counted = [replace(feature, commonest=None) for feature in expected.features]
+    assert compare_counts(package, seen, spec) == replace(expected, features=tuple(counted))
     assert compare_counts(package, replace(seen, counts={SCORE: counts[-1]}), spec) is None
     nothing = compare_counts(package, Seen(0, 1, {}), spec)
     assert nothing is not None
