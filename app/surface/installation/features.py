@@ -108,7 +108,7 @@ class Features(Calls):
         done = load_readable(rows, lambda some: work(files={"rows": some}, request=request))
         if has_notes.get():  # a command prints these counts in its summary
             return Result(done)
-        return Result({**done, "remarks": [*done["remarks"], *_rejections(done)]})
+        return Result({**done, "remarks": [*done.get("remarks", ()), *_rejections(done)]})
 
     def join(
         self,
@@ -240,9 +240,9 @@ def _rejections(done: dict[str, Any]) -> Iterator[str]:
     """Remarks on the rows that a load set aside."""
     rules = done.get("brokenRules", {})
     counts = {
-        "from the future": done["refused"] - sum(rules.values()),
+        "from the future": done.get("refused", 0) - sum(rules.values()),
         **{f"against the rule {name!r}": count for name, count in rules.items()},
-        "malformed": done["malformed"],
+        "malformed": done.get("malformed", 0),
         "too late": done.get("late", 0),
     }
     if reasons := [f"{count:,} {why}" for why, count in counts.items() if count > 0]:
