@@ -80,7 +80,7 @@ def may_name(spelling: str, table: str, path: Path, name: str, header: str) -> b
 
 
 def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
-    """What may be the column in a spelling. Names of columns and files can have dots, too."""
+    """Candidate column names, with and without a table prefix. Both parts may contain dots."""
     yield spelling
     for dot in re.finditer(r"\.", spelling):
         if _is_named(table, path, spelling[: dot.start()]):

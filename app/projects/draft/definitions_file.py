@@ -126,7 +126,7 @@ class DefinitionsFile:
 
 
 def _topic(keys: Sequence[str], table: Table) -> str:
-    """What keys identify, such as ``customer`` for ``customer_id`` or for ``customers.id``."""
+    """The entity name for these keys: ``customer`` for ``customer_id`` or ``customers.id``."""
     return "_".join(word(subject(key) or row_name(table.name)) for key in keys)
 
 

@@ -1,4 +1,4 @@
-"""What was found out about a column, and a search for the few values that do not fit its type."""
+"""A column's inferred type, and a search for the few values that do not fit it."""
 
 from __future__ import annotations
 

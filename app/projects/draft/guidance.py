@@ -1,4 +1,4 @@
-"""What the user has said about the structure of the tables, and how to ask for more."""
+"""The options --key, --link and --keep, and interactive questions about the tables."""
 
 from __future__ import annotations
 

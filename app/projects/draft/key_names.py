@@ -1,4 +1,4 @@
-"""What the names of columns and tables say about keys."""
+"""Recognizes keys by the names of their columns and tables."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def singular(word: str) -> str:
 
 
 def row_name(table: str) -> str:
-    """What one row of a table is called, such as ``company`` for ``companies``."""
+    """The singular of a table's name, such as ``company`` for ``companies``."""
     name = re.sub(r"(?<=..)ies$", "y", _IRREGULAR.get(table, table))
     return re.sub(r"(?<=..)(ss|x|ch|sh)es$|(?<=..[^su])s$", r"\1", name)
 

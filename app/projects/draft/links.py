@@ -111,9 +111,9 @@ class _Key:
 
     @cached_property
     def stems(self) -> frozenset[str]:
-        """What it identifies; a bare ``id`` identifies what its table is about."""
-        own = stem(self.column.name)
-        return frozenset({own}) if own else table_stems(self.table.name)
+        """The entity names in the column's name, or in the table's name for a bare ``id``."""
+        entity = stem(self.column.name)
+        return frozenset({entity}) if entity else table_stems(self.table.name)
 
     @cached_property
     def is_unique(self) -> bool:
