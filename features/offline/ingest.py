@@ -343,10 +343,7 @@ class Screen:
         new, differing = known.split(valid)
         if differing.num_rows:
             self.counts["conflicting"] += differing.num_rows
-            reason = (
-                f"differs from the stored row with the same {', '.join(self.source.id_columns)}"
-            )
-            self._set_aside(differing, reason, file)
+            self._set_aside(differing, conflict_reason(self.source), file)
         return new
 
     def _set_aside(self, letters: pa.Table, reason: str, file: str) -> None:
@@ -364,6 +361,11 @@ class Screen:
             if not others[row]:
                 chosen.setdefault(reason, np.zeros(rows.num_rows, dtype=np.bool_))[row] = True
         return chosen
+
+
+def conflict_reason(source: Source) -> str:
+    """The reason in the dead letter of a row that has a known event id but other values."""
+    return f"differs from the stored row with the same {', '.join(source.id_columns)}"
 
 
 def dead_letter_table(source: Source) -> TableSpec:

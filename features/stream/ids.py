@@ -49,13 +49,13 @@ class SeenIds:
         accepted = np.flatnonzero(block.outcomes == ACCEPTED).tolist()
         by_row = {row: digest for row in accepted if (digest := ids[row]) is not None}
         saved = self._checkpoint.get(self.space, list(by_row.values()))
-        outcomes = block.outcomes.copy()
+        outcomes, originals = block.outcomes.copy(), {}
         for (row, digest), raw in zip(by_row.items(), saved, strict=True):
             offset = offsets[row]
             first = int.from_bytes(raw, "big") if raw else self._new.setdefault(digest, offset)
             if first < offset:
-                outcomes[row] = DUPLICATE
-        return replace(block, ids=ids, outcomes=outcomes)
+                outcomes[row], originals[row] = DUPLICATE, first
+        return replace(block, ids=ids, outcomes=outcomes, originals=originals)
 
     def disclaim(self, block: Block) -> None:
         """Removes the ids that were recorded for the events of a block."""

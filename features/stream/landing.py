@@ -19,6 +19,7 @@ import pyarrow.compute as pc
 from tondo.features.offline.ingest import dead_letter_table
 from tondo.features.offline.lake import MARK, OFFSET, Lake, TableSpec, source_table
 from tondo.features.sources import Source
+from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.screen import Block
 
 BLOCK = 10_000
@@ -58,13 +59,16 @@ class _Range:
 class Lander:
     """Commits one partition's events; each partition must have only one."""
 
-    def __init__(self, source: Source, partition: int, lake: Lake, judge: Judge) -> None:
+    def __init__(
+        self, source: Source, partition: int, lake: Lake, judge: Judge, conflicts: ConflictFinder
+    ) -> None:
         self._lake = lake
         self._rows = source_table(source)
         self._letters = dead_letter_table(source)
         self._place = f"{source.stream}/{partition}"
         self._mark = _mark_of(source, partition)
         self._judge = judge
+        self._conflicts = conflicts
 
     def marked(self, known: Landed) -> Landed:
         """How far landing has come: by the tables' marks, or ``known`` if that is further."""
@@ -101,7 +105,8 @@ class Lander:
             if block is None:
                 return
             offset = block.end
-            letters = _from(block.letters(self._place), todo.after.letters)
+            conflicts = self._conflicts.reasons(block)
+            letters = _from(block.letters(self._place, conflicts), todo.after.letters)
             if letters.num_rows:
                 todo.letters.append(letters)
             rows = _from(block.accepted, todo.after.rows)

@@ -26,6 +26,7 @@ from tondo.features.sources import Source
 from tondo.features.stream import checkpoint_metadata as metadata
 from tondo.features.stream.attempts import Attempts
 from tondo.features.stream.checkpoint import Checkpoint
+from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.followed import Missed
 from tondo.features.stream.generation import Generation, Progress, is_retired, missing
 from tondo.features.stream.ids import SPACE as IDS
@@ -83,7 +84,8 @@ class StreamProcessor:
         self._screen = Screen(
             source, partition, tolerance=future_tolerance, quarantined=self._quarantined
         )
-        self._lander = Lander(source, partition, lake, self._judged_at)
+        conflicts = ConflictFinder(source, partition, log, lake, self._screen)
+        self._lander = Lander(source, partition, lake, self._judged_at, conflicts)
         self._hopeless: set[Version] = set()
         self._seen: int | None = None
         self._unseen: int | None = None

@@ -8,7 +8,7 @@ become available much later are refused.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import compress
 from typing import Any
 
@@ -47,6 +47,7 @@ class Block:
     ``events`` has the source's columns and each event's position in the log. ``outcomes`` are
     indexes into OUTCOMES, ``reasons`` are by row. ``end`` is the offset after the last event,
     ``newest`` is when it was appended, UTC µs. ``ids`` are digests of event ids; None if unknown.
+    ``originals`` has, for the row of each duplicate, the offset of the first event with its id.
     """
 
     events: pa.Table
@@ -55,6 +56,7 @@ class Block:
     end: int
     newest: int
     ids: Sequence[bytes | None] | None = None
+    originals: Mapping[int, int] = field(default_factory=dict)
 
     @property
     def accepted(self) -> pa.Table:
@@ -66,15 +68,18 @@ class Block:
         """The ids of the accepted events."""
         return None if self.ids is None else list(compress(self.ids, self.outcomes == ACCEPTED))
 
-    def letters(self, stream: str) -> pa.Table:
+    def letters(self, stream: str, conflicts: Mapping[int, str] | None = None) -> pa.Table:
         """The dead letters with their reasons; ``stream`` is used in place of a file name.
 
-        Accepted events that are not as expected are among them.
+        Accepted events that are not as expected are among them, and so are the duplicates that have
+        a reason in ``conflicts``, by row.
         """
+        conflicts = conflicts or {}
         dead = np.isin(self.outcomes, (LATE, MALFORMED, REFUSED))
         kept = [row for row in self.reasons if self.outcomes[row] == ACCEPTED]
-        dead[kept] = True
-        reasons = [self.reasons[row] for row in np.flatnonzero(dead).tolist()]
+        dead[[*kept, *conflicts]] = True
+        rows = np.flatnonzero(dead).tolist()
+        reasons = [conflicts.get(row) or self.reasons[row] for row in rows]
         letters = self._of(dead).append_column(REASON, pa.array(reasons, pa.string()))
         return letters.append_column(FILE, pa.repeat(stream, letters.num_rows))
 

@@ -24,6 +24,7 @@ from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.dtypes import to_arrow
 from tondo.features.keys import key_bytes
+from tondo.features.offline.ingest import REASON
 from tondo.features.offline.lake import OFFSET, PARTITION, source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
@@ -337,7 +338,9 @@ def test_every_event_is_counted_and_lands_once(
         assert len(set(places)) == len(places)
         assert len(rows) == sum(told["accepted"] for told in stats)
         dead = sum(told[o] for told in stats for o in ("late", "malformed", "refused"))
-        assert len(letters) == dead
+        conflicts = [row for row in letters if row[REASON].startswith("differs from")]
+        assert len(letters) - len(conflicts) == dead
+        assert len(conflicts) <= sum(told["duplicates"] for told in stats)
         appended = {
             (partition, event.offset): event.appended_at
             for partition in range(made.partitions)

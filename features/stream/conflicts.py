@@ -1,0 +1,110 @@
+"""Tells events that contradict an earlier one with their id from events that only repeat it.
+
+This is done when events land in the lake, and only for duplicates, so it does not delay the online
+store. The checkpoint has the offset of each id's first event, which is read again to compare them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.algebra.view import typed_columns
+from tondo.features.errors import DamagedData, NotFound
+from tondo.features.offline.ingest import conflict_reason
+from tondo.features.offline.known_rows import Words, row_digests
+from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake, source_table
+from tondo.features.sources import Source
+from tondo.features.stream.log import EventLog, first_kept
+from tondo.features.stream.screen import ACCEPTED, Block, Screen
+
+_READ_EVENTS = 1_000
+"""The most events that one read of the log covers."""
+_MOST_READS = 20
+"""If a block would need more reads of the log, one scan of the lake is tried first."""
+
+
+class ConflictFinder:
+    """Compares the duplicates of one partition with the events that count."""
+
+    def __init__(
+        self, source: Source, partition: int, log: EventLog, lake: Lake, screen: Screen
+    ) -> None:
+        self._source, self._partition = source, partition
+        self._log, self._lake, self._screen = log, lake, screen
+        # The log sets available_at, so it differs even in an exact repeat.
+        self._columns = [name for name in source.given_columns if name != source.available_at]
+
+    def reasons(self, block: Block) -> dict[int, str]:
+        """The reasons for rejecting the duplicates that differ from their original, by row.
+
+        If neither the log nor the lake still has the original, the duplicate counts as a repeat.
+        """
+        if not block.originals:
+            return {}
+        rows, offsets = np.array([*block.originals.items()], np.int64).T
+        duplicates = self._digests(block.events.take(pa.array(rows)))
+        differs = np.zeros(len(rows), dtype=bool)
+        for originals in self._originals(block, np.unique(offsets).tolist()):
+            indices = pc.index_in(pa.array(offsets), originals.column(OFFSET).combine_chunks())
+            is_there = indices.is_valid().to_numpy(zero_copy_only=False)
+            digests = self._digests(originals.take(indices.drop_null()))
+            differs[is_there] = (digests != duplicates[:, is_there]).any(axis=0)
+        return dict.fromkeys(rows[differs].tolist(), conflict_reason(self._source))
+
+    def _originals(self, block: Block, offsets: Sequence[int]) -> Iterator[pa.Table]:
+        """Tables that together have the events at these sorted offsets, if they still exist."""
+        yield block.events
+        start = block.events.column(OFFSET)[0].as_py()
+        missing = [offset for offset in offsets if offset < start]
+        readers = [self._from_log, self._from_lake]
+        if len(_batches(missing)) > _MOST_READS:
+            readers.reverse()
+        for read in readers:
+            tables = list(read(missing)) if missing else []
+            if tables:
+                events = pa.concat_tables(tables)
+                yield events
+                missing = np.setdiff1d(missing, events.column(OFFSET).to_numpy()).tolist()
+
+    def _from_log(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
+        first = first_kept(self._log, self._partition)
+        for batch in _batches([offset for offset in offsets if offset >= first]):
+            try:
+                events = self._log.read(self._partition, batch[0], batch[-1] - batch[0] + 1)
+            except (NotFound, DamagedData):
+                continue  # the lake has its own copy, and an old event must not block new ones
+            needed = set(batch)
+            if events := [event for event in events if event.offset in needed]:
+                originals = self._screen(events)
+                yield originals.events.filter(pa.array(originals.outcomes == ACCEPTED))
+
+    def _from_lake(self, offsets: Sequence[int]) -> Iterator[pa.Table]:
+        if self._source.table not in self._lake.tables():
+            return
+        table = source_table(self._source)
+        stored = self._lake.describe(table.name).schema.names
+        where = [
+            Condition(PARTITION, "==", self._partition),
+            Condition(OFFSET, ">=", offsets[0]),
+            Condition(OFFSET, "<=", offsets[-1]),
+            Condition(OFFSET, "in", offsets),
+        ]
+        columns = [name for name in (*self._columns, OFFSET) if name in stored]
+        yield table.conform(self._lake.scan(table.name, columns=columns, where=where))
+
+    def _digests(self, events: pa.Table) -> Words:
+        return row_digests([*typed_columns(events, self._source, self._columns).values()])
+
+
+def _batches(offsets: Sequence[int]) -> list[list[int]]:
+    """Splits sorted offsets into groups that one read of the log covers."""
+    batches: list[list[int]] = []
+    for offset in offsets:
+        if not batches or offset - batches[-1][0] >= _READ_EVENTS:
+            batches.append([])
+        batches[-1].append(offset)
+    return batches
