@@ -31,6 +31,8 @@ Mask = npt.NDArray[np.bool_]
 Filter = Callable[[pa.Table], pa.Table]
 _READ_ROWS = 500_000
 """The number of rows to read at once; a single file may have more."""
+_FEW_ROWS = 50_000
+"""Up to this many ids are searched for in the stored ones, instead of hashing all of those."""
 
 
 class KnownRows:
@@ -256,12 +258,34 @@ class _SeenIds(_SeenRows):
     def __init__(self, table: _Table, keep: Filter) -> None:
         super().__init__(table, table.source.id_columns)
         self._keep = keep
+        self._is_first_call = True
 
     def has(self, rows: pa.Table) -> Mask:
         """Whether the id of each row is among them; an id with a null never is."""
+        # Most loads are one small piece. For more pieces, it is faster to hash stored ids once.
+        is_small = self._is_first_call and rows.num_rows <= _FEW_ROWS
+        self._is_first_call = False
         is_known = np.zeros(rows.num_rows, dtype=bool)
-        is_known[self.places(rows)] = True
+        is_known[self._search(rows) if is_small else self.places(rows)] = True
         return is_known & complete(rows, self._columns)
+
+    def _search(self, rows: pa.Table) -> Ints:
+        """The same as ``places``, but it keeps only the stored ids that match."""
+        source = self._table.source
+        ids = typed_columns(rows, source, self._columns)
+        # Arrow tells 0.0 from −0.0, so floats are left to the digests.
+        searched = [name for name in ids if source.columns[name] != "float"]
+        matches = set[tuple[int, int]]()
+        files = self._files_for(rows).tolist()
+        for stored in self._stored(files) if files else ():
+            is_match = np.ones(stored.num_rows, dtype=bool)
+            for name, values in typed_columns(stored, source, searched).items():
+                is_match &= pc.is_in(values, ids[name]).to_numpy(zero_copy_only=False)
+            if is_match.any():
+                digests = self._digests(stored.filter(pa.array(is_match)))
+                matches.update(zip(*digests.tolist(), strict=True))
+        new = zip(*self._digests(rows).tolist(), strict=True) if matches else ()
+        return np.flatnonzero([digest in matches for digest in new])
 
     def _files_for(self, rows: pa.Table) -> Ints:
         return self._table.with_ids_of(rows)
