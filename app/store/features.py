@@ -23,6 +23,7 @@ from tondo.features.language.expressions import fits
 from tondo.features.language.values import checked_value
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
+from tondo.features.offline.empty_facts import kept_value_remarks
 from tondo.features.offline.ingest import IngestReport, Range, replace_range, within
 from tondo.features.offline.lake import with_table_schema
 from tondo.features.offline.load_review import added_rows, review
@@ -95,7 +96,13 @@ def _reviewed(
     with lake.reading(source.table, report.snapshot):
         where = within(source, span) if span else ()
         read = added_rows(lake, source.table, before, report.snapshot, where)
-        return list(review(read, with_table_schema(source, lake), views))
+        stored = with_table_schema(source, lake)
+        remarks = list(review(read, stored, views))
+        if source.has_facts and before:
+            earlier = added_rows(lake, source.table, None, before)
+            with lake.reading(source.table, before):
+                remarks += kept_value_remarks(read, earlier, stored, views)
+        return remarks
 
 
 def _needed(library: Library, source: Source) -> dict[str, DType | None]:

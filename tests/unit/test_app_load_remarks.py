@@ -132,3 +132,27 @@ def test_a_column_without_history(store: Shop, tondo: Tondo) -> None:
         "a,ann,5@2 b,ann,6@3", "--replace", "2024-05-02Z/2024-05-04Z", columns="id,who,gross"
     )
     assert "gross" not in tondo(*join).err
+
+
+def test_empty_facts_that_keep_an_earlier_value(store: Shop, tondo: Tondo) -> None:
+    """The load counts them, and the hint gives a feature that sees the field as cleared."""
+
+    def load(rows: str) -> str:
+        (store.folder / "homes.csv").write_text("who,city,zip\n" + "\n".join(rows.split()) + "\n")
+        return tondo("features", "ingest", "homes", store.folder / "homes.csv").err
+
+    def city() -> str:
+        tondo("features", "materialize", "home")
+        values = tondo("features", "get", "home:at", "--key", "who=ann").data["values"]
+        return str(values["home__at"])
+
+    assert "empty" not in load("ann,Bonn,1 bob,,2 cy,Rome,3 di,Oslo,4")
+    assert "empty" not in load("bob,,2 cy,Pisa, eve,,5 di,,4 di,Bern,4")
+    remarks = load("ann,,1 bob,,2 cy,Pisa,3")
+    assert "1 field is empty in this load but had a value before, in city" in remarks
+    assert "who=ann" in remarks
+    assert "2 fields are empty" in load("ann,,1 cy,,3 ,,7")
+    assert city() == "Bonn"
+    store.apply(DEFINITIONS.replace('col("city")', 'col("city").fill_null("none")'))
+    assert city() == "none"
+    assert "empty" not in load("di,,4")

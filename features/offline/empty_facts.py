@@ -1,0 +1,106 @@
+"""Finds empty fields in a load of facts for which ``last()`` keeps the value of an earlier load."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.aggregations import Aggregation
+from tondo.features.algebra.compiled import compile_aggregation
+from tondo.features.algebra.fact_rows import whole_facts
+from tondo.features.algebra.view import typed_columns
+from tondo.features.definitions import FeatureView
+from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete, row_digests
+from tondo.features.offline.load_review import Reader
+from tondo.features.sources import Source
+
+_SHOWN = 5
+
+
+def kept_value_remarks(
+    new: Reader, earlier: Reader, source: Source, views: Sequence[FeatureView]
+) -> Iterator[str]:
+    """A remark for each view that now mixes the values of a new row and an earlier one.
+
+    Earlier loads are only read if the new one has empty fields.
+    """
+    for view in views if source.has_facts else ():
+        fields = _Fields(view, source)
+        kept = fields.kept_keys(new, earlier)
+        if not kept:
+            continue
+        count = sum(map(len, kept.values()))
+        columns = [*dict.fromkeys(c for name in kept for c in fields.columns_of(name))]
+        name, keys = next(iter(kept.items()))
+        yield (
+            f"{'1 field is' if count == 1 else f'{count:,} fields are'} empty in this load but had "
+            f"a value before, in {', '.join(columns[:_SHOWN])}{', …' * (len(columns) > _SHOWN)} "
+            f"(such as for {fields.key_text(new, keys[0])}). last() in {view.name} keeps the "
+            "earlier values. If an empty field means that the value was cleared, put fill_null(…) "
+            f"inside last() in the feature {name}"
+        )
+
+
+class _Fields:
+    """The values that the ``last()`` features of a view take from rows, by the digest of a key."""
+
+    def __init__(self, view: FeatureView, source: Source) -> None:
+        self._view, self._source = view, source
+        self._features = {
+            name: compile_aggregation(name, spec, source.columns, None)
+            for name, spec in view.aggregations.items()
+            if _is_last_value(spec) and {*view.entity.keys, *spec.columns()} <= {*source.columns}
+        }
+
+    def columns_of(self, feature: str) -> list[str]:
+        """The columns that the value of a feature is computed from."""
+        value = Aggregation("last", self._features[feature].spec.of)
+        return sorted(value.columns())
+
+    def kept_keys(self, new: Reader, earlier: Reader) -> dict[str, Numbers]:
+        """By feature, the keys that have a value in earlier rows but none in their new rows."""
+        empty = {name: [np.zeros(0, np.uint64)] for name in self._features}
+        filled = {name: NumberSet() for name in self._features}
+        for name, keys, has_value in self._values(new):
+            empty[name].append(keys[~has_value])
+            filled[name].add(keys[has_value])
+        candidates = {name: np.unique(np.concatenate(parts)) for name, parts in empty.items()}
+        candidates = {name: keys[~filled[name].has(keys)] for name, keys in candidates.items()}
+        if not any(map(len, candidates.values())):
+            return {}
+        had_value = {name: np.zeros(len(keys), bool) for name, keys in candidates.items()}
+        for name, keys, has_value in self._values(earlier):
+            had_value[name] |= np.isin(candidates[name], keys[has_value])
+        return {name: candidates[name][had] for name, had in had_value.items() if had.any()}
+
+    def key_text(self, read: Reader, digest: np.uint64) -> str:
+        """The key that has a digest, such as ``who=ann``."""
+        tables = read(self._view.entity.keys)
+        matches = (rows.filter(pa.array(self._digests(rows) == digest)) for rows in tables)
+        (key,) = next(rows for rows in matches if rows.num_rows).slice(0, 1).to_pylist()
+        return ", ".join(f"{name}={value}" for name, value in key.items())
+
+    def _values(self, read: Reader) -> Iterator[tuple[str, Numbers, Mask]]:
+        """For each feature and piece: the keys of its rows, and whether each row has a value."""
+        names = list(self._source.columns)
+        for piece in read(names) if self._features else ():
+            rows = whole_facts(piece, self._view)
+            columns, keys = typed_columns(rows, self._source, names), self._digests(rows)
+            has_key = complete(rows, self._view.entity.keys)
+            for name, feature in self._features.items():
+                taken = feature.take(columns, rows.num_rows)
+                if taken.values is not None:
+                    counts = taken.chosen & has_key
+                    has_value = taken.values.is_valid().to_numpy(zero_copy_only=False)
+                    yield name, keys[counts], has_value[counts]
+
+    def _digests(self, rows: pa.Table) -> Numbers:
+        keys = typed_columns(rows, self._source, self._view.entity.keys)
+        return np.asarray(row_digests([*keys.values()])[0])
+
+
+def _is_last_value(spec: Aggregation) -> bool:
+    """Whether a feature is one value; lists and maps are meant to come from several rows."""
+    return spec.kind == "last" and not spec.k and spec.group is None
