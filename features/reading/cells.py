@@ -49,7 +49,7 @@ def without_unit(texts: pa.Array, unit: str) -> pa.Array:
     for form, plain in (
         (r"^\s*\((.*)\)\s*$", r"-\1"),
         (rf"^\s*([-+\x{{2212}}]?){_SPACES}{sign}{_SPACES}(.)", r"\1\2"),
-        (rf"(\d){_SPACES}{sign}\s*$", r"\1"),
+        (rf"(\d-?){_SPACES}{sign}\s*$", r"\1"),
     ):
         texts = pc.replace_substring_regex(texts, form, plain)
     return texts

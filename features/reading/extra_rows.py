@@ -53,7 +53,10 @@ _NOTE = re.compile(
     re.IGNORECASE,
 )
 _UNIT = re.compile(rf"[(\[]\D+[)\]]|(?:in )?(?:{CURRENCIES}|%|{UNIT_NAMES})|(?i:[dmy./-]{{8,10}})")
-_NUMBER = re.compile(rf"[-+(]?(?:{CURRENCIES})? ?-?\d[\d.,'\s]*(?:{CURRENCIES}|%|{UNIT_NAMES})?\)?")
+_NUMBER = re.compile(
+    rf"[-+(\u2212]?(?:{CURRENCIES})? ?[-\u2212]?\d[\d.,'\s]*(?:(?<=\d)- ?)?"
+    rf"(?:{CURRENCIES}|%|{UNIT_NAMES})?\)?"
+)
 _DATE = re.compile(r"\d{1,4}[-/. ](?:\d\d?|[^\W\d]{3,9})[-/. ]\d{1,4}(?:[T ,].*)?")
 _LAST_ROWS = 8
 """The rows at the end in which totals are looked for under any label."""
@@ -83,9 +86,10 @@ def described(file: str, rows: Sequence[ExtraRow]) -> Iterator[str]:
         first = next(row for row in rows if (row.kind, row.is_kept) == (kind, is_kept))
         more = f", and {count - 1:,} more like it" if count > 1 else ""
         if is_kept:
+            label = f" ({first.text[:60]!r})" if first.text else ""
             yield (
-                f"{file}: kept {first.place}, which looks like {_LOOKS[kind]} "
-                f"({first.text[:60]!r}){more}; remove it from the file if it is not data"
+                f"{file}: kept {first.place}, which looks like {_LOOKS[kind]}{label}{more}; "
+                "remove it from the file if it is not data"
             )
         else:
             yield f"{file}: left out {first.place} with {kind} ({first.text[:60]!r}){more}"
@@ -324,6 +328,8 @@ class _Sheet:
         if row == 1:  # it only repeats the first row
             return False
         for place in sums:
+            if np.count_nonzero(np.diff(self._running_sums(place))) < 3:
+                continue  # it equals the only other number that is not 0, as a rare flag does
             size, largest = abs(numbers[place]), self._shapes[place].largest
             if (
                 size > 2 * largest
@@ -431,7 +437,7 @@ class _Sheet:
             point = "," if self._decimal == "," else "."
             with suppress(ValueError):
                 number = float(re.sub(rf"[^\d{point}]", "", text).replace(",", "."))
-                return -number if "-" in text or "(" in text else number
+                return -number if re.search("[-(\u2212]", text) else number
         return math.nan
 
 

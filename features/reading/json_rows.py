@@ -24,6 +24,7 @@ from tondo.features.reading.piece import Piece, Reader
 
 _PIECE_ROWS = 50_000
 _LINES = 1_000
+_SHOWN = 5
 _CHARACTERS = 1 << 20
 _MOST_CHARACTERS = 32 << 20
 """The size limit for one object of an array, in characters."""
@@ -54,9 +55,21 @@ class JsonRows(Reader):
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """The rows with these columns, as lists of JSON values."""
         rows = _rows(self.file, self.encoding, self.document)
+        known = {*self.top, *names, *(name.partition(".")[0] for name in names)}
         while some := list(itertools.islice(rows, _PIECE_ROWS)):
-            columns = {name: values_of([row for _, row in some], name) for name in names}
-            yield Piece(columns, len(some), some[0][0])
+            objects = [row for _, row in some]
+            columns = {name: values_of(objects, name) for name in names}
+            late = sorted(set[str]().union(*objects) - known)
+            known.update(late)
+            remarks = [self._late_fields(late)] if late else []
+            yield Piece(columns, len(some), some[0][0], remarks=remarks)
+
+    def _late_fields(self, names: Sequence[str]) -> str:
+        shown = ", ".join(map(repr, names[:_SHOWN])) + ", …" * (len(names) > _SHOWN)
+        return (
+            f"{self.file.name}: left out {shown}, which the first {_PIECE_ROWS:,} rows do not "
+            "have. To load such a field, name it in schema= exactly as the file spells it"
+        )
 
 
 def names_of(row: Mapping[str, Any], columns: Collection[str], above: str = "") -> Iterator[str]:
@@ -147,6 +160,14 @@ def _of_array(file: DataFile, stream: io.BufferedReader) -> Rows:
         if spaces := _SPACE.match(ahead, place):
             place = spaces.end()
         if ahead[place : place + 1] == "]":
+            # Pages of an API's answers are often saved one after another.
+            rest = ahead[place + 1 :]
+            rest += text.read(max(0, _CHARACTERS - len(rest)))
+            ahead, place = rest.lstrip(", \t\r\n"), 1
+            if ahead.startswith("["):
+                continue
+            if "{" in ahead:
+                raise BadInput(f"{file.name} has more objects after the end of its array", _HINT)
             return
         try:
             value, place = decoder.raw_decode(ahead, place)

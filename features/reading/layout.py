@@ -7,7 +7,7 @@ import io
 import itertools
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -16,7 +16,7 @@ import pyarrow as pa
 
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import UNCLEAR
-from tondo.features.reading.extra_rows import ExtraRow, described, extra_rows
+from tondo.features.reading.extra_rows import ExtraRow, Mask, described, extra_rows
 from tondo.features.reading.names import plain
 from tondo.features.reading.numbers import decimal_sign
 from tondo.features.reading.piece import Piece, Reader
@@ -73,12 +73,26 @@ class LaidOut(Reader):
         kept = np.zeros(len(columns[0]), np.bool_)
         for column in values.values():
             kept |= column.is_valid().to_numpy(zero_copy_only=False) if column.null_count else True
+        if names and not kept.all():
+            remarks += self._without_values(columns, ~kept, extra, first_row)
         kept[[index for index, row in extra.items() if not row.is_kept]] = False
         numbers = None
         if not kept.all():
             values = {name: column.filter(pa.array(kept)) for name, column in values.items()}
             numbers = (np.flatnonzero(kept) + first_row).tolist()
         return Piece(values, int(kept.sum()), first_row, self.layout.decimal, numbers, remarks)
+
+    def _without_values(
+        self, columns: Sequence[pa.Array], is_empty: Mask, extra: Iterable[int], first_row: int
+    ) -> tuple[str, ...]:
+        """A remark on rows that are empty in the columns that are read, but not in the others."""
+        filled = [column.is_valid().to_numpy(zero_copy_only=False) for column in columns]
+        is_lost = is_empty & np.any(filled, axis=0)
+        is_lost[list(extra)] = False  # these have their own remark
+        kind = "values only in columns that are not read"
+        rows = np.flatnonzero(is_lost) + first_row
+        more = f", and {len(rows) - 1:,} more like it" if len(rows) > 1 else ""
+        return (f"{self.file.name}: left out row {rows[0]} with {kind}{more}",) if len(rows) else ()
 
 
 def layout_of(text: str, columns: Mapping[str, DType], decimal: str | None = None) -> Layout:

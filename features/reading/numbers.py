@@ -27,11 +27,17 @@ CURRENCIES = (
     r"|USD|EUR|GBP|JPY|CHF|CAD|AUD|CNY|INR|SEK|NOK|DKK|PLN|BRL|MXN"
 )
 UNIT_NAMES = r"[mk]?g|lbs?|oz|[mck]?m|mi|ft|m[²³]|km/h|mph|m?[lL]|ms|sec|min|h|kWh?|[kKMGT]B|°[CF]?"
+_CREDIT_OR_DEBIT = r"(?i:cr|dr)\b"
+"""Not units but signs, and which of them is negative depends on the kind of account."""
 WITH_UNIT = re.compile(
-    rf"\s*[-+(\u2212]?\s*(?P<before>{CURRENCIES})?\s*-?(?P<number>\d(?:[\d.,'\s]*\d)?)"
-    rf"\s*(?P<after>{CURRENCIES}|%|{UNIT_NAMES}|(?<=\s)[^\W\d_]+)?\)?\s*"
+    rf"\s*[-+(\u2212]?\s*(?P<before>{CURRENCIES})?\s*[-\u2212]?"
+    r"(?P<number>\d(?:[\d.,'\s]*\d)?)(?:-(?!\w))?"
+    rf"\s*(?P<after>{CURRENCIES}|%|{UNIT_NAMES}|(?<=\s)(?!{_CREDIT_OR_DEBIT})[^\W\d_]+)?\)?\s*"
 )
 """A number, which may have a currency before it or a unit after it."""
+_AMOUNT = r"\d[\d.,' ]*[.,]\d+"
+_NEGATIVE = rf"^(?:\(({_AMOUNT})\)|({_AMOUNT})-)$"
+"""Negative amounts in accounts. Without a separator, (1) may be a footnote and 65- a range."""
 _FIRST_ROWS = 100
 _NOT_A_NUMBER = pa.array(["NaN", "nan", "NAN"])
 _SPECIAL = r"[+-]?(?:inf|infinity|nan)"
@@ -90,9 +96,15 @@ def decimal_sign(numbers: Iterable[str], whole: Iterable[str] = ()) -> str | Non
 
     ``whole`` are numbers without a fraction.
     """
-    numbers, whole = [n.strip() for n in numbers], [n.strip() for n in whole]
+    numbers, whole = [_unsigned(n) for n in numbers], [_unsigned(n) for n in whole]
     shown = _shown(numbers, whole) or _shown(_bare(numbers), _bare(whole))
     return shown.pop() if len(shown) == 1 else None
+
+
+def _unsigned(text: str) -> str:
+    """A number without the signs that accounts use for negative amounts."""
+    text = text.strip().removeprefix("\u2212")
+    return text.strip("()-") if text.endswith((")", "-")) and re.match(_NEGATIVE, text) else text
 
 
 def _shown(numbers: Iterable[str], whole: Iterable[str]) -> set[str]:
@@ -158,8 +170,7 @@ def _numbers(column: Column, texts: pa.Array, dtype: str, kind: pa.DataType) -> 
     sign = "" if column.decimal in (None, UNCLEAR) else column.decimal
     forms = (_FLOATS if dtype == "float" else _INTS)[sign]
     numbers = pc.replace_substring(tidy(texts), "\u2212", "-")
-    # Accounts have negative amounts in brackets. Without cents, it may be a footnote or a code.
-    numbers = pc.replace_substring_regex(numbers, r"^\((\d[\d.,]*[.,]\d\d)\)$", r"-\1")
+    numbers = pc.replace_substring_regex(numbers, _NEGATIVE, r"-\1\2")
     allowed = _matches(numbers, rf"^(?i:{_SPECIAL}|[+-]?(?:{forms}))$")
     if column.decimal == UNCLEAR:
         allowed = pc.and_(allowed, pc.invert(_matches(numbers, _TWO_READINGS)))
@@ -188,7 +199,7 @@ def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> No
         return
     text = texts[bad].as_py()
     forms = {"float": _FLOATS, "int": _INTS}.get(dtype, {})
-    number = text.strip().lstrip("+-")
+    number = _unsigned(text).lstrip("+-")
     fitting = [sign for sign in (".", ",") if sign in forms and re.fullmatch(forms[sign], number)]
     if len(fitting) == 2 and column.decimal not in fitting:
         hint = "Name the decimal sign with --decimal , or --decimal ."
@@ -196,6 +207,9 @@ def _check(column: Column, texts: pa.Array, allowed: pa.Array, dtype: str) -> No
     if fitting:
         known = f", as the decimal sign is {column.decimal!r}" if column.decimal in _WHOLE else ""
         raise column.bad_value(bad, text, f"is not {dtype}{known}", f"Use --decimal {fitting[0]}")
+    if forms and re.search(rf"\d\s*(?:{_CREDIT_OR_DEBIT}\.?|-)\s*$|^\s*\(\d+\)\s*$", text):
+        hint = "If it is negative, write it with a minus sign in front; otherwise, without a sign."
+        raise column.bad_value(bad, text, f"is not {dtype}, because its sign is unclear", hint)
     if forms and (unit := unit_of(text)):
         option = json.dumps({column.name: unit}, ensure_ascii=False)
         hint = f"Write a number without {unit}, or add units={option} to the source if all have it."

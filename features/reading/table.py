@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pyarrow as pa
@@ -17,9 +17,11 @@ from tondo.features.reading.delimited import Delimited
 from tondo.features.reading.files import DataFile, undamaged
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import JsonRows
+from tondo.features.reading.layout import LaidOut
 from tondo.features.reading.names import doubled, is_index, matched
 from tondo.features.reading.natural import INFERRED, Inference, infer_cast
 from tondo.features.reading.piece import Piece, Reader
+from tondo.features.reading.typed_totals import totals_remarks
 from tondo.features.reading.workbook import SheetRows
 
 _READERS: Mapping[str, Any] = {
@@ -46,7 +48,9 @@ def pieces_of(
 ) -> Iterator[Piece]:
     """The rows of an open file with these columns. Raises BadInput if it is damaged."""
     with undamaged(reader.file):
-        yield from reader.pieces(names, groups)
+        for piece in reader.pieces(names, groups):
+            remarks = () if isinstance(reader, LaidOut) else totals_remarks(reader.file.name, piece)
+            yield replace(piece, remarks=(*piece.remarks, *remarks))
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,8 +89,12 @@ class TypedRows:
 
     def tables(self, groups: Sequence[int] | None = None) -> Iterator[pa.Table]:
         """The rows in pieces. Raises BadColumn for a value that cannot be converted."""
-        for piece in pieces_of(self.reader, list(self.names.values()), groups):
-            yield typed(self.file, piece, self.schema, self.format, self.names, self.remarks)
+        names = dict(self.names)
+        if self.file.kind == "json":  # a field may first appear after the rows that gave the names
+            absent = (n for n in self.schema if n not in names and n not in self.file.folders)
+            names |= {name: name for name in absent if not name.startswith("__")}
+        for piece in pieces_of(self.reader, list(names.values()), groups):
+            yield typed(self.file, piece, self.schema, self.format, names, self.remarks)
 
 
 def typed(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import unicodedata
 from collections import Counter
+from collections.abc import Container
 from contextlib import suppress
 from dataclasses import replace
 
@@ -23,7 +24,9 @@ from tondo.training.leaks import is_named_like_an_id
 _NUMBER = (
     r"(?i)^\s*[-+(\x{2212}]?"
     r"(?:[.,]?\d[\d.,'\x{2019}\s\x{a0}\x{202f}]*(?:e[-+]?\d+)?|inf|infinity)\)?\s*$"
+    r"|^\s*\d[\d.,' ]*[.,]\d+-\s*$"
 )
+_SIGN_AFTER = r"\s*(?i:-|cr|dr)"
 _SAMPLE = 1_000
 _FEW_VALUES = 20
 """Up to this many numbers may be the names of categories, together with such as 3+."""
@@ -39,7 +42,7 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     unit = _unit(values)
     bare = replace(values, texts=without_unit(values.texts, unit)) if unit else values
     if bare.share(_NUMBER) < MOSTLY:
-        return _with_trailing_minus(raw, values) or _with_several_units(raw, values)
+        return _with_unclear_sign(raw, values) or _with_several_units(raw, values)
     # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
     if bare.share(CODES) * bare.rows > (0 if is_named_like_an_id(raw.name) else 1):
         return None
@@ -57,6 +60,11 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     if not are_few or _are_names(raw, values, list(errors)):
         return _as_text(raw, next(iter(errors)), "is not a number")
     finding = Finding("float", unit=unit)
+    if text := _first_match(values, r"[.,]\d+-", errors):
+        finding.notes.append(
+            f"{raw.place_of(text)}: {text!r} has its minus sign at the end. Such values of "
+            f"{raw.name} are read as negative numbers."
+        )
     for text in list(errors):
         if (digits := _in_ascii_digits(text)) and _parses(column, pa.array([digits]), "float"):
             finding.read_as[text] = digits
@@ -93,12 +101,17 @@ def _units(values: Values) -> Counter[str]:
     return units or Counter({"": 1})
 
 
-def _with_trailing_minus(raw: RawColumn, values: Values) -> Finding | None:
-    """A note for amounts such as 123.45-, which accounting systems write."""
-    negative = values.texts.filter(pc.match_substring_regex(values.texts, r"\d-\s*$"))
-    if not len(negative) or values.share(r"^\s*\d[\d.,]*-?\s*$") < MOSTLY:
+def _with_unclear_sign(raw: RawColumn, values: Values) -> Finding | None:
+    """A note for amounts such as 123.45 CR or 65-, which may or may not be negative."""
+    text = _first_match(values, rf"\d{_SIGN_AFTER}\s*$")
+    if not text or values.share(rf"^\s*\d[\d.,]*(?:{_SIGN_AFTER})?\s*$") < MOSTLY:
         return None
-    return _as_text(raw, negative[0].as_py(), "has its minus sign at the end")
+    return _as_text(raw, text, "may or may not be negative")
+
+
+def _first_match(values: Values, pattern: str, excluded: Container[str] = ()) -> str:
+    texts = values.texts.filter(pc.match_substring_regex(values.texts, pattern))
+    return next((text.as_py() for text in texts if text.as_py() not in excluded), "")
 
 
 def _with_several_units(raw: RawColumn, values: Values) -> Finding | None:

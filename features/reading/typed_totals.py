@@ -1,0 +1,108 @@
+"""Points out totals in Parquet, Arrow and JSON, as pandas' margins and SQL's ROLLUP add them.
+
+Programs write these files, so every row is loaded. Only the columns that are read are looked at.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.reading.casts import kind_of
+from tondo.features.reading.extra_rows import TOTALS, ExtraRow, Mask, described
+from tondo.features.reading.piece import Piece
+
+_WORDS = ("all", "(all)", "overall", "total", "totals", "grand total", "subtotal", "sum", "gesamt")
+_LABELS = [
+    *dict.fromkeys(
+        spell(word) for word in _WORDS for spell in (str, str.capitalize, str.title, str.upper)
+    )
+]
+_NUMBERS = ("int", "float", "decimal")
+_MOST_CANDIDATES = 8
+"""If more rows than this lack the most values, gaps are normal in the file."""
+_FEWEST_TERMS = 3
+"""A number may equal the sum of fewer others by chance."""
+
+
+def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
+    """A remark if rows of a piece look like totals of the others."""
+    if piece.rows <= _FEWEST_TERMS or len(piece.columns) < 2:
+        return ()
+    columns = [_array(values) for values in piece.columns.values()]
+    numbers = [column for column in columns if kind_of(column.type) in _NUMBERS]
+    if not numbers:
+        return ()
+    rows = _sum_rows(columns, numbers) or _margin_row(columns)
+    if not rows:
+        return ()
+    cells = (column[rows[0]].as_py() for column in columns if column.type == pa.string())
+    label = next((cell for cell in cells if cell in _LABELS), "")
+    extra = [ExtraRow(f"row {piece.first_row + row}", TOTALS, label, is_kept=True) for row in rows]
+    return tuple(described(file, extra))
+
+
+def _array(values: Any) -> pa.Array:
+    """An Arrow array or JSON values as an array in which all text has the type string."""
+    if isinstance(values, list):
+        try:
+            values = pa.array(values)
+        except (pa.ArrowException, OverflowError, UnicodeEncodeError):  # such as All among years
+            texts = [None if value is None else ascii(value).strip("'") for value in values]
+            return pa.array(texts, pa.string())
+    if pa.types.is_dictionary(values.type):
+        values = values.dictionary_decode()
+    is_small_text = kind_of(values.type) == "text" and values.nbytes < 1 << 31
+    return values.cast(pa.string()) if is_small_text else values
+
+
+def _sum_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
+    """The row with the sum of the others, and then its subtotals. It lacks the most keys."""
+    gaps = [gap for gap in map(_gaps, columns) if gap.any()]
+    if not gaps:
+        return []
+    counts = np.sum(gaps, axis=0)
+    candidates = np.flatnonzero(counts == counts.max())
+    for row in candidates.tolist() if len(candidates) <= _MOST_CANDIDATES else ():
+        is_summary = np.any([gap for gap in gaps if gap[row]], axis=0)
+        if any(_is_sum(column, row, ~is_summary) for column in numbers):
+            return [row, *(other for other in np.flatnonzero(is_summary).tolist() if other != row)]
+        # Real rows may lack a key, too.
+        if any(_is_sum(column, row, np.arange(len(counts)) != row) for column in numbers):
+            return [row]
+    return []
+
+
+def _gaps(column: pa.Array) -> Mask:
+    """Whether each row has no value, or a word such as Total in its place."""
+    gaps = column.is_null(nan_is_null=True)
+    if column.type == pa.string():
+        gaps = pc.or_(gaps, pc.is_in(column, pa.array(["", *_LABELS])))
+    return np.asarray(gaps.to_numpy(zero_copy_only=False))
+
+
+def _is_sum(column: pa.Array, row: int, is_term: Mask) -> bool:
+    numbers = column.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
+    terms = numbers[is_term & np.isfinite(numbers) & (numbers != 0)]
+    if len(terms) < _FEWEST_TERMS or not abs(numbers[row]) > np.abs(terms).max():
+        return False
+    with np.errstate(over="ignore", invalid="ignore"):
+        return math.isclose(numbers[row], terms.sum(), rel_tol=1e-6)
+
+
+def _margin_row(columns: Sequence[pa.Array]) -> list[int]:
+    """The last row, if its only text is a label that no other row has.
+
+    The margins of a pivot table are means by default, which the other rows do not determine.
+    """
+    texts = [column for column in columns if column.type == pa.string() and column[-1].as_py()]
+    is_margin = bool(texts) and all(
+        column[-1].as_py() in _LABELS and pc.equal(column, column[-1]).true_count == 1
+        for column in texts
+    )
+    return [len(columns[0]) - 1] if is_margin else []
