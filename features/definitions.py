@@ -26,7 +26,7 @@ from tondo.features.checks import (
     strings,
 )
 from tondo.features.dtypes import DType, dtype_of
-from tondo.features.durations import from_timedelta, is_duration, plain
+from tondo.features.durations import from_timedelta, plain
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import check_lasting
 from tondo.features.frozen import ByValue, Computed, FrozenMap
@@ -361,15 +361,15 @@ class FeatureService(ByValue):
 
 def _default(place: str, ref: str, value: Any) -> Any:
     """A default is stored as a plain number, and the feature's unit is not known here."""
-    if isinstance(value, timedelta):
-        value = from_timedelta(value)
-    if is_duration(value) and not says_microseconds(str(ref)):
+    if not isinstance(value, timedelta):
+        return plain(value)  # a plan warns if it looks like a duration in the wrong unit
+    if not says_microseconds(str(ref)):
         raise DefinitionError(
             f"{place}: the default of {ref} is a duration, but features are plain numbers",
             "Write it in the feature's unit. A difference of times is in seconds: "
             "days(7) / seconds(1).",
         )
-    return plain(value)
+    return plain(from_timedelta(value))
 
 
 Definition = Entity | Source | FeatureView | RequestView | FeatureService

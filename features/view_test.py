@@ -23,7 +23,7 @@ from tondo.features.frames.values import is_nan, python_value
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import read_features
 from tondo.features.language.types import NULL, infer
-from tondo.features.language.units import Units, assumed
+from tondo.features.language.units import Units, quantity_of_test_value
 from tondo.features.language.values import checked_value
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ViewPlan
@@ -71,7 +71,9 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     values = {n: _checked(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
     q = _moment(at)
     wrong: set[str] = set()
-    units = Units(view.request, {name: assumed(name, schema[f"@{name}"]) for name in reads})
+    units = Units(
+        view.request, {name: quantity_of_test_value(name, schema[f"@{name}"]) for name in reads}
+    )
     features = units.convert_all(view.name, view.features, view.evaluation_order())
     for name in view.evaluation_order():
         expr, column = features[name], f"@{name}"

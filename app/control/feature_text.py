@@ -34,7 +34,7 @@ def _expression(expr: Expr) -> str:
         return expr.name
     if isinstance(expr, QueryTime):
         return "query_time()"
-    if isinstance(expr, DurationLit) and isinstance(expr.value, int | float):
+    if isinstance(expr, DurationLit) and expr.unit and isinstance(expr.value, int | float):
         return duration(round(expr.value * expr.unit))
     if isinstance(expr, Lit):
         return repr(expr.value)

@@ -10,12 +10,18 @@ from typing import Any
 from tondo.app.control.resources import Resource
 from tondo.features.checks import lacks_unit
 from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source, ViewRole
-from tondo.features.durations import MILLISECOND, SECOND, duration, is_multiple
+from tondo.features.durations import MILLISECOND, MINUTE, SECOND, duration, is_multiple
 from tondo.features.errors import DefinitionError
 from tondo.features.expecting import Expect
 from tondo.features.language.derivation import read_features
-from tondo.features.language.expressions import DurationLit, Lit
-from tondo.features.language.units import Quantity, Units
+from tondo.features.language.expressions import DurationLit, Expr, Lit
+from tondo.features.language.units import (
+    Findings,
+    Quantity,
+    Units,
+    has_lost_its_unit,
+    says_microseconds,
+)
 from tondo.features.naming import short_name
 
 _View = FeatureView | RequestView
@@ -51,16 +57,13 @@ class UnitCheck:
         for address, definition in self._new.by_address.items():
             if address in hidden:
                 continue
-            planned = self._new.constants(definition)
-            applied = self._old.constants(self._applied.get(address))
+            planned = self._new.findings(definition)
+            applied = self._old.findings(self._applied.get(address))
             for name in {**applied, **planned}:
-                place = f"{address}: {name}"
-                yield from _confused(place, applied.get(name, []), planned.get(name, []))
-            for name in self._new.mixed(definition):
-                yield (
-                    f"{address}: {name} combines seconds with a value that seems to be in "
-                    "microseconds. If so, its values are wrong: divide that value by 1e6."
-                )
+                old, new = applied.get(name, Findings()), planned.get(name, Findings())
+                yield from _feature_warnings(f"{address}: {name}", old, new)
+            if isinstance(definition, FeatureService):
+                yield from self._default_warnings(address, definition)
             for name, length in _lengths(definition):
                 if length > 1 and (length % MILLISECOND or lacks_unit(length)):
                     yield (
@@ -68,19 +71,49 @@ class UnitCheck:
                         "means microseconds. Write it with seconds(), hours() or days()."
                     )
 
+    def expression_warnings(
+        self, address: str, expressions: Mapping[str, Expr], columns: Mapping[str, str]
+    ) -> Iterator[str]:
+        """The warnings about expressions of a model, over ``columns`` and the planned features."""
+        with suppress(DefinitionError):  # training reports expressions that are invalid
+            reads = {read for expr in expressions.values() for read in read_features(expr)}
+            units = Units(columns, self._new.quantities(reads))
+            units.convert_all(address, expressions, ())
+            for name, findings in units.findings.items():
+                yield from _feature_warnings(f"{address}: {name}", Findings(), findings)
 
-def _confused(place: str, applied: Sequence[Lit], planned: Sequence[Lit]) -> Iterator[str]:
-    """At most one warning for a feature, given the constants that it combines with seconds."""
-    converted = {each.value for each in planned if isinstance(each, DurationLit)}
-    if remaining := [number for number in _plain(planned) if _looks_like_micros(number)]:
+    def _default_warnings(self, address: str, service: FeatureService) -> Iterator[str]:
+        for ref, value in service.defaults.items():
+            if not isinstance(value, int | float) or says_microseconds(ref):
+                continue
+            unit = self._new.unit_of(ref)
+            is_suspect = is_multiple(value, MINUTE / 2) or (unit and _looks_like_micros(value))
+            if is_suspect and unit != 1:
+                yield (
+                    f"{address}: the default of {ref} looks like {duration(round(value))} in "
+                    "microseconds. Write it in the feature's unit. A difference of times is in "
+                    "seconds: days(7) / seconds(1)."
+                )
+
+
+def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Iterator[str]:
+    """The warnings about one feature, with at most one about its constants."""
+    yield from (f"{subject} {warning}" for warning in planned.warnings)
+    converted = {each.value for each in planned.constants if isinstance(each, DurationLit)}
+    remaining = [number for number in _plain(planned.constants) if _looks_like_micros(number)]
+    fixed = [
+        n for n in _plain(applied.constants) if n / SECOND in converted or _looks_like_micros(n)
+    ]
+    if remaining:
         yield (
-            f"{place} combines seconds with {remaining[0]:,.0f}, which looks like "
+            f"{subject} combines seconds with {remaining[0]:,.0f}, which looks like "
             f"{duration(round(remaining[0]))} in microseconds. If so, its values are wrong: write "
-            "a duration such as days(7), apply the project, and train its models again."
+            "a duration such as days(7) or days(1) * 1.5, apply the project, and train its models "
+            "again."
         )
-    elif fixed := [n for n in _plain(applied) if n / SECOND in converted or _looks_like_micros(n)]:
+    elif fixed:
         yield (
-            f"{place}, as applied, combines seconds with {duration(round(fixed[0]))} in "
+            f"{subject}, as applied, combines seconds with {duration(round(fixed[0]))} in "
             "microseconds, so its values are wrong. This change corrects it; materialize it and "
             "train its models again."
         )
@@ -93,6 +126,8 @@ def _plain(constants: Sequence[Lit]) -> list[float]:
 
 def _looks_like_micros(number: float) -> bool:
     """Whole seconds in µs; but 1e9 and the like stand for "never", and 1,000 days are common."""
+    if has_lost_its_unit(number):
+        return True
     size = abs(number)
     is_never = size >= 1e8 and f"{size:.15e}".startswith("1.000000000000000")
     is_whole_days = size < 1e10 and size % 86_400 == 0 and size % (60 * SECOND) != 0
@@ -127,23 +162,23 @@ class _Definitions:
                 views |= {m.role: m.view for m in definition.views if isinstance(m, ViewRole)}
         return cls(by_address, views)
 
-    def constants(self, definition: Any) -> dict[str, list[Lit]]:
-        """The constants that each feature or rule of a definition combines with seconds."""
+    def findings(self, definition: Any) -> dict[str, Findings]:
+        """What is doubtful about the units of each feature or rule of a definition."""
         with suppress(DefinitionError):  # the plan itself reports definitions that are invalid
             if isinstance(definition, _View):
-                return self._units(definition, ()).constants
+                return self._units(definition, ()).findings
             if isinstance(definition, Source) and isinstance(definition.expect, Expect):
                 rules, units = definition.expect.rows, Units(definition.schema or {})
                 units.convert_all(definition.name, rules, tuple(rules))
-                return units.constants
+                return units.findings
         return {}
 
-    def mixed(self, definition: Any) -> list[str]:
-        """The features of a view that combine microseconds with seconds without a conversion."""
+    def unit_of(self, ref: str) -> float:
+        """The µs that 1 stands for in ``view:feature``; 0 if it is not known to be a length."""
         with suppress(DefinitionError):
-            if isinstance(definition, _View):
-                return sorted(self._units(definition, ()).mixed)
-        return []
+            if (quantity := self.quantities([ref]).get(ref)) and quantity.has_unit:
+                return quantity.unit
+        return 0
 
     def converted(self, view: Any) -> Any:
         """The view as a service computes it."""
@@ -156,16 +191,18 @@ class _Definitions:
     def _inputs(self, view: _View, path: tuple[str, ...]) -> Units:
         if isinstance(view, FeatureView):
             return Units(_columns(view))
-        return Units(view.request, self._other_features(view, (*path, view.name)))
+        reads = {read for expr in view.features.values() for read in read_features(expr)}
+        return Units(view.request, self.quantities(reads, (*path, view.name)))
 
     def _units(self, view: _View, path: tuple[str, ...]) -> Units:
         units = self._inputs(view, path)
         units.convert_all(view.name, view.features, view.evaluation_order())
         return units
 
-    def _other_features(self, view: RequestView, path: tuple[str, ...]) -> dict[str, Quantity]:
+    def quantities(self, reads: Collection[str], path: tuple[str, ...] = ()) -> dict[str, Quantity]:
+        """What the features in ``reads`` measure, except those of the views in ``path``."""
         quantities: dict[str, Quantity] = {}
-        for read in {read for expr in view.features.values() for read in read_features(expr)}:
+        for read in reads:
             address, _, feature = read.rpartition(":")
             other = self.views.get(address.partition("@")[0])
             if other is not None and other.name not in path:

@@ -275,7 +275,10 @@ class Lit(Expr):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class DurationLit(Lit):
-    """A number that was written as a duration; ``unit`` is the µs that 1 stands for."""
+    """A number that was written as a duration; ``unit`` is the µs that 1 stands for.
+
+    It is 0 for a constant such as ``100 / hours(1)``, which is no length of time.
+    """
 
     unit: int = 1
 
@@ -318,11 +321,7 @@ def query_time() -> Expr:
 def lit(value: Any) -> Lit:
     """A constant of the feature language. Raises DefinitionError for unsupported values."""
     if isinstance(value, DurationPower):
-        raise DefinitionError(
-            "a constant is a number divided by a duration, or a product of durations",
-            "Apply each duration to the expression: rate * hours(1) > 100, not "
-            "rate > 100 / hours(1).",
-        )
+        return DurationLit(float(value), "float", unit=0)
     if isinstance(value, np.timedelta64):
         value = value.astype("timedelta64[us]")
     if isinstance(value, np.generic):

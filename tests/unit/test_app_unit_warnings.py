@@ -5,8 +5,17 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any
 
+import pytest
+
 import tondo.features as f
-from tests.unit.test_features_durations import IDLE, LATE, SOURCE, WEEK_US, view
+from tests.unit.test_features_durations import (
+    IDLE,
+    LATE,
+    RIGHT_WITH_A_WARNING,
+    SOURCE,
+    WEEK_US,
+    view,
+)
 from tondo.app.control.plan import MEANING, plan
 from tondo.app.control.resources import Resource, Stored, of_definition
 from tondo.app.control.unit_warnings import UnitCheck
@@ -88,3 +97,39 @@ def test_stored_rates_and_microseconds_of_other_views_are_reported() -> None:
     rate, mixed = unit_warnings(applied, applied)
     assert "7d in microseconds" in rate
     assert "divide that value by 1e6" in mixed
+
+
+@pytest.mark.parametrize(
+    "feature",
+    [
+        *(write(f.days(7), f.seconds(1)) for write in RIGHT_WITH_A_WARNING),
+        1.5 * f.minutes(1) > IDLE,
+        2.5 * f.seconds(1) > IDLE,
+        2.5 * f.hours(1) > IDLE,
+        IDLE / (1.5 * f.days(1)),
+        f.ref("count") / IDLE * (0.5 * f.hours(1)),
+        f.ref("count") * (1.5 * f.minutes(1)) / IDLE,
+        f.ref("count") / IDLE * 3600 * f.hours(1),
+    ],
+    ids=lambda _: "",
+)
+def test_a_feature_that_may_be_wrong_is_reported(feature: Any) -> None:
+    """From its stored form, so that a remote platform reports it too."""
+    (warning,) = unit_warnings([], resources(view(x=feature)))
+    assert warning.startswith("FeatureView/v: x ")
+
+
+def test_an_unclear_unit_is_reported_without_a_schema() -> None:
+    """A column that is compared with a duration cannot be a time."""
+    source, short = replace(SOURCE, schema=None), f.count().where(f.col("n") < f.days(7))
+    (warning,) = unit_warnings([], resources(view(source, x=short)))
+    assert "'n' whose unit is not clear" in warning
+
+
+def test_a_duration_as_a_default_is_reported() -> None:
+    """Unless the feature is in microseconds."""
+    defaults = {"v:late": f.seconds(5), "v:n": f.days(1), "v:wait": f.days(1), "v:count": 5_000_000}
+    defined = view(n=f.last(f.col("n")), wait=f.last(f.col("wait_us")))
+    service = f.FeatureService("s", [defined], defaults=defaults)
+    warnings = unit_warnings([], resources(defined, service))
+    assert sorted(warning.split()[4] for warning in warnings) == ["v:late", "v:n"]

@@ -21,6 +21,7 @@ import tondo.features as f
 from tondo.features import col, days, hours, minutes, ref, seconds
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import micros
+from tondo.features.language.units import Units
 from tondo.features.serial import from_data, to_data
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
@@ -184,6 +185,10 @@ def test_generated_products_equal_arithmetic_in_seconds() -> None:
             result = value(f.last(factors[0][0]))
         except f.DefinitionError:
             continue
+        units = Units(SOURCE.columns)
+        units.convert_all("v", {"x": factors[0][0]}, ["x"])
+        if units.findings["x"].warnings:  # it is computed as written, and a plan says so
+            continue
         if result is not None:  # a product of integers can overflow
             assert result == pytest.approx(factors[0][1], rel=1e-9, abs=0), factors[0][0]
             checked += 1
@@ -193,6 +198,26 @@ def test_generated_products_equal_arithmetic_in_seconds() -> None:
 def test_expressions_without_durations_keep_their_values() -> None:
     """The suffix may not mean microseconds at all, so a plan warns instead."""
     assert value(f.last(col("wait_us") / LATE)) == 5 / 864_000
+
+
+RIGHT_WITH_A_WARNING = [
+    lambda week, second: f.count().where(col("n") < week),
+    lambda week, second: f.sum(col("n") / week),
+    lambda week, second: f.sum(week / col("n")),
+    lambda week, second: f.last(col("n").clip(0, week).fill_null(week)),
+    lambda week, second: f.last((col("n") + week).cast(datetime)),
+    lambda week, second: f.last(col("n") * (1 / week)),
+    lambda week, second: f.count().where(col("wait_us") < week / 1000),
+    lambda week, second: ref("count") / week * 86_400e6,
+    lambda week, second: ref("count") * 1000 < week,
+    lambda week, second: ref("count") / IDLE * week / 1e6,
+    lambda week, second: abs(ref("count") / IDLE * week).fill_null(0) / 1e6,
+    lambda week, second: IDLE / 3600 / week * 3.6e9,
+    lambda week, second: IDLE / second * 1e6,
+    lambda week, second: IDLE < 250_000.0,
+    lambda week, second: IDLE.fill_null(31_536_000_000) < 31_536_000_000,
+]
+"""Features that are right if their numbers are in the units that they assume."""
 
 
 @pytest.mark.parametrize(
@@ -215,6 +240,7 @@ def test_expressions_without_durations_keep_their_values() -> None:
         lambda week, second: ref("count") * week,
         lambda week, second: ref("count") / (IDLE * 1e6) * week,
         lambda week, second: IDLE * second < week,
+        *RIGHT_WITH_A_WARNING,
     ],
 )
 def test_programs_that_were_right_keep_their_fingerprints(write: Any) -> None:
@@ -226,29 +252,18 @@ def test_programs_that_were_right_keep_their_fingerprints(write: Any) -> None:
 @pytest.mark.parametrize(
     "feature",
     [
-        f.count().where(col("n") < days(7)),
-        f.sum(col("n") / days(1)),
-        f.sum(days(1) / col("n")),
-        ref("count") / days(7),
         days(7) > IDLE / 86_400,
         days(7) / 1000 > IDLE,
         1.5 * days(1) > IDLE,
         IDLE < WEEK_US,
-        IDLE / seconds(1) * 1e6,
+        IDLE.clip(ref("count"), days(7)),
         ref("last") + 7,
-        1.5 * minutes(1) > IDLE,
-        2.5 * seconds(1) > IDLE,
-        2.5 * hours(1) > IDLE,
-        ref("count") / IDLE * (0.5 * hours(1)),
-        ref("count") * (1.5 * minutes(1)) / IDLE,
-        ref("count") / IDLE * hours(1) / 1e6,
-        ref("count") / IDLE * 3600 * hours(1),
         ref("last") > days(7),
     ],
-    ids=range(18),
+    ids=range(7),
 )
-def test_unclear_units_are_refused(feature: Any) -> None:
-    """A number of unknown unit, or a duration that has lost its type."""
+def test_units_that_cannot_match_are_refused(feature: Any) -> None:
+    """A number in another unit, or a duration that has lost its type."""
     with pytest.raises(f.DefinitionError, match="v:x"):
         view(x=feature)
 
@@ -321,7 +336,7 @@ def test_lengths_can_be_written_in_any_way() -> None:
     assert len({replace(view(x=f.count().over(each)), ttl=each) for each in lengths}) == 1
 
 
-def test_a_duration_as_a_default_is_refused() -> None:
-    """It would be served as microseconds."""
+def test_a_timedelta_as_a_default_is_refused() -> None:
+    """It would be served as microseconds. A plan warns about ``days(30)``, which is an int."""
     with pytest.raises(f.DefinitionError, match="is a duration"):
-        f.FeatureService("s", ["v:*"], defaults={"v:late": days(30)})
+        f.FeatureService("s", ["v:*"], defaults={"v:late": timedelta(30)})

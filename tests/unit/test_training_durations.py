@@ -14,12 +14,12 @@ from tondo.training.spine import _evaluated
 
 
 def test_columns_use_the_units_of_the_features() -> None:
-    """A feature in seconds is converted; a count has no unit of time."""
+    """A feature in seconds is converted; hours cannot be compared with a duration."""
     plan = f.resolve(f.Library.from_definitions([view()]), "v:*")
     columns = matrix_columns(plan, {"days": f.ref("v:late") / f.days(1)})
     assert compile_table(plan, columns)(pa.table({"v__late": [172_800.0]})).tolist() == [[2]]
-    with pytest.raises(f.DefinitionError, match="unit is not clear"):
-        matrix_columns(plan, {"x": f.ref("v:count") < f.days(1)})
+    with pytest.raises(f.DefinitionError, match="in another unit"):
+        matrix_columns(plan, {"x": f.ref("v:late") / 3600 < f.days(1)})
 
 
 def test_labels_and_conditions_of_a_spine() -> None:

@@ -1,0 +1,165 @@
+"""Walks the expressions of features, and converts their units."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import TypeVar
+
+from tondo.features.aggregations import COUNTS, Aggregation
+from tondo.features.dtypes import DType
+from tondo.features.language.derivation import located
+from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
+from tondo.features.language.scalar_functions import TIME_PARTS
+from tondo.features.language.units.findings import RATE_HINT, Findings, check_threshold
+from tondo.features.language.units.products import Products
+from tondo.features.language.units.quantities import (
+    CONSTANT,
+    COUNT,
+    MICROSECONDS,
+    PENDING,
+    SECONDS,
+    TIME,
+    UNKNOWN,
+    Kind,
+    Quantity,
+    power_of,
+    says_microseconds,
+)
+from tondo.features.language.units.sums import add_to_time, in_one_unit, is_rate_constant
+from tondo.features.language.units.terms import Term, with_args
+
+Feature = TypeVar("Feature", bound=Aggregation | Expr)
+
+_ORDERINGS = frozenset({"lt", "le", "gt", "ge"})
+_COMPARISONS = _ORDERINGS | {"eq", "ne", "is_in"}
+_SAME_UNIT = frozenset({"add", "sub", "mod", "clip", "fill_null"})
+_UNIT_OF_ARGUMENT = frozenset({"abs", "neg", "floor", "ceil", "cast"})
+_UNIT_OF_EVENTS = frozenset({"sum", "mean", "min", "max", "first", "last", "stddev"})
+
+
+class Units:
+    """Converts the expressions over some columns, and records what features measure.
+
+    ``features`` and ``measured`` say what other views' features and some columns measure.
+    ``findings`` collects, by feature, what a plan should warn about.
+    """
+
+    def __init__(
+        self,
+        columns: Mapping[str, DType],
+        features: Mapping[str, Quantity] | None = None,
+        measured: Mapping[str, Quantity] | None = None,
+    ) -> None:
+        self._columns, self._measured = columns, measured or {}
+        self.features = dict(features or {})
+        self.findings: dict[str, Findings] = {}
+        self._current = Findings()
+
+    def convert(self, expr: Expr) -> Expr:
+        """The expression with consistent units. Raises DefinitionError if they cannot match."""
+        return self._term(expr).expr
+
+    def convert_all(
+        self, view: str, features: Mapping[str, Feature], order: Sequence[str]
+    ) -> dict[str, Feature]:
+        """Converts the features of a view; ``order`` lists the derived ones."""
+        converted = dict(features)
+        for name in (*(name for name in features if name not in order), *order):
+            self._current = self.findings[name] = Findings()
+            with located(f"{view}:{name}"):
+                result, quantity = self._convert_feature(features[name])
+            if quantity.kind in (Kind.UNKNOWN, Kind.CONSTANT):
+                quantity = MICROSECONDS if says_microseconds(name) else UNKNOWN
+            converted[name], self.features[name] = result, quantity  # type: ignore[assignment]
+        return converted
+
+    def _convert_feature(self, feature: Aggregation | Expr) -> tuple[Aggregation | Expr, Quantity]:
+        if isinstance(feature, Expr):
+            term = self._term(feature)
+            return term.expr, term.quantity
+        value = None if feature.of is None else self._term(feature.of)
+        condition = None if feature.condition is None else self.convert(feature.condition)
+        of = None if value is None else value.expr
+        if of is not feature.of or condition is not feature.condition:
+            feature = replace(feature, of=of, condition=condition)
+        if value is None or feature.kind in COUNTS:
+            return feature, COUNT
+        if feature.kind == "variance":
+            return feature, power_of(value.quantity, 2)
+        return feature, value.quantity if feature.kind in _UNIT_OF_EVENTS else UNKNOWN
+
+    def _term(self, expr: Expr) -> Term:
+        if not isinstance(expr, Call):
+            return Term(expr, self._quantity_of_leaf(expr))
+        self._warn_of_untyped_columns(expr)
+        if expr.op in ("mul", "div", "floordiv"):
+            return Products(self._term, self._current).convert(expr)
+        terms = [self._term(arg) for arg in expr.args]
+        if expr.op in ("add", "sub") and any(term.kind is Kind.TIME for term in terms):
+            return add_to_time(expr, *terms)
+        terms, quantity = self._convert_args(expr, terms)
+        unconverted = None
+        if quantity.kind is Kind.RATIO:
+            ratios = [term for term in terms if term.kind is Kind.RATIO]
+            if all(term.unconverted for term in ratios):
+                args = [term.unconverted or term if term in ratios else term for term in terms]
+                unconverted = Term(with_args(expr, args), UNKNOWN)
+        return Term(with_args(expr, terms), quantity, unconverted)
+
+    def _convert_args(self, call: Call, terms: list[Term]) -> tuple[list[Term], Quantity]:
+        """The arguments of a call in matching units, and what its result measures."""
+        if call.op == "if":
+            branches, quantity = in_one_unit(terms[1:], self._current)
+            return [terms[0], *branches], quantity
+        if call.op in _SAME_UNIT:
+            return in_one_unit(terms, self._current)
+        if call.op not in _COMPARISONS:
+            return terms, _quantity_of_result(call, terms[0].quantity)
+        terms, quantity = in_one_unit(terms, self._current)
+        if call.op in _ORDERINGS and quantity == SECONDS:
+            for term in terms:
+                check_threshold(term.expr)
+        return terms, COUNT
+
+    def _warn_of_untyped_columns(self, call: Call) -> None:
+        """Without a schema, a column next to a duration is still known not to be a time."""
+        if call.op in ("add", "sub", "mul"):
+            return
+        columns = [Term(a, self._quantity_of_leaf(a)) for a in call.args if isinstance(a, Col)]
+        untyped = [column for column in columns if column.kind is Kind.PENDING]
+        if untyped and any(isinstance(arg, DurationLit) and arg.unit == 1 for arg in call.args):
+            self._current.warn_of_unclear_unit(untyped)
+
+    def _quantity_of_leaf(self, expr: Expr) -> Quantity:
+        if is_rate_constant(expr):
+            self._current.warn(
+                "has a constant that is divided by a duration, or a product of durations. Its "
+                f"values are wrong unless the rest is in microseconds. {RATE_HINT}"
+            )
+            return UNKNOWN
+        if isinstance(expr, DurationLit):
+            return Quantity(Kind.LENGTH, expr.unit, is_duration=True)
+        if isinstance(expr, Lit):
+            return TIME if expr.dtype == "time" else CONSTANT
+        if isinstance(expr, Ref):
+            return self.features.get(expr.name, PENDING)
+        if not isinstance(expr, Col) or self._columns.get(expr.name) == "time":
+            return TIME
+        if expr.name not in self._columns and not says_microseconds(expr.name):
+            return PENDING  # type checking reports the name
+        by_name = MICROSECONDS if says_microseconds(expr.name) else UNKNOWN
+        return self._measured.get(expr.name, by_name)
+
+
+def _quantity_of_result(call: Call, argument: Quantity) -> Quantity:
+    """What the result of any other operation measures."""
+    if call.op == "cast" and call.params[0] == "time":
+        return TIME
+    if call.op == "cast" and argument.kind is Kind.TIME:
+        return MICROSECONDS if call.params[0] == "int" else UNKNOWN
+    if call.op == "sqrt":
+        return power_of(argument, 0.5)
+    if call.op in _UNIT_OF_ARGUMENT:
+        return argument
+    return COUNT if call.op in TIME_PARTS or call.op == "length" else UNKNOWN

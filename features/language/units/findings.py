@@ -1,0 +1,95 @@
+"""The warnings and errors about units that cannot be converted."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from tondo.features.durations import DAY, MILLISECOND, MINUTE, SECOND, duration, is_multiple
+from tondo.features.errors import DefinitionError
+from tondo.features.language.expressions import Expr, Lit
+from tondo.features.language.units.terms import Term, number_in
+
+RATE_HINT = (
+    "Apply each duration to the expression: rate * hours(1) > 100, not rate > 100 / hours(1)."
+)
+_UNIT_HINT = (
+    "Divide the duration by that number's unit: days(7) / seconds(1), days(7) / days(1), or "
+    "int(days(7)) for microseconds."
+)
+_CENTURIES_S = 10**10
+
+
+@dataclass(slots=True)
+class Findings:
+    """What a plan should know about the units of one feature.
+
+    ``constants`` are the numbers that it combines with seconds. Each of the ``warnings`` continues
+    a sentence that starts with the feature's name.
+    """
+
+    constants: list[Lit] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+    def add_constants(self, values: Sequence[Expr]) -> None:
+        """Records those of the values that are numeric constants."""
+        self.constants += [v for v in values if isinstance(v, Lit) and v.dtype in ("int", "float")]
+
+    def warn(self, warning: str) -> None:
+        """Records a warning, unless it is there already."""
+        if warning not in self.warnings:
+            self.warnings.append(warning)
+
+    def warn_of_unclear_unit(self, terms: Sequence[Term]) -> None:
+        """Records that a duration is used as a plain number of microseconds."""
+        self.warn(
+            f"combines a duration with {_other_operand(terms)} whose unit is not clear. Its values "
+            f"are wrong unless that is in microseconds. {_UNIT_HINT}"
+        )
+
+
+def unit_mismatch(terms: Sequence[Term]) -> DefinitionError:
+    """The error for a duration next to a number that is known not to be in microseconds."""
+    return DefinitionError(
+        f"a duration is combined with {_other_operand(terms)} in another unit",
+        f"{_UNIT_HINT} A plain difference of times needs none of these.",
+    )
+
+
+def _other_operand(terms: Sequence[Term]) -> str:
+    others = (term.expr for term in terms if not term.quantity.needs_unit)
+    names = [name.removeprefix("@") for expr in others for name in expr.names()]
+    return f"a number from {names[0]!r}" if names else "a number"
+
+
+def check_threshold(threshold: Expr) -> None:
+    """Raises DefinitionError if seconds are compared with what can only be microseconds.
+
+    A smaller number may be meant as seconds, and a stored one must always load.
+    """
+    number = number_in(threshold)
+    if not (number and isinstance(threshold, Lit) and threshold.is_new):
+        return
+    size = abs(number)
+    if size >= _CENTURIES_S and has_lost_its_unit(number) and is_multiple(size, MINUTE):
+        raise DefinitionError(
+            f"{number!r} is compared with seconds, but looks like "
+            f"{duration(round(number))} in microseconds",
+            "Use a duration, with any float on its right: days(1) * 1.5, not "
+            f"1.5 * days(1). If you do mean seconds, write seconds({round(number)}).",
+        )
+
+
+def has_lost_its_unit(number: float) -> bool:
+    """Whether a plain number of seconds looks like a duration in µs, such as ``1.5 * days(1)``."""
+    size = abs(number)
+    if not math.isfinite(size) or size > 10**16:
+        return False
+    is_half_minutes, digits = is_multiple(size, MINUTE / 2), f"{size:.0e}"
+    if size == float(digits) and (digits[0] == "1" or (size > 1e9 and not is_half_minutes)):
+        return False  # 1e6 converts a unit, and 5e9 stands for "never"
+    if size >= _CENTURIES_S:
+        return is_multiple(size, MILLISECOND)
+    is_fraction = size > 1e5 and is_multiple(size, SECOND / 20) and size % (DAY / SECOND) != 0
+    return isinstance(number, float) and (is_half_minutes or is_fraction)

@@ -1,0 +1,217 @@
+"""Units of products and quotients."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+from tondo.features.durations import MILLISECOND, MINUTE, SECOND, is_multiple
+from tondo.features.errors import DefinitionError
+from tondo.features.language.expressions import Call, DurationLit, Expr, Lit
+from tondo.features.language.units.findings import Findings
+from tondo.features.language.units.quantities import (
+    CONSTANT,
+    COUNT,
+    PENDING,
+    SECONDS,
+    UNKNOWN,
+    Kind,
+    Quantity,
+    power_of,
+    rescale,
+)
+from tondo.features.language.units.sums import needs_conversion
+from tondo.features.language.units.terms import Term, in_seconds, number_in, with_args
+
+_FACTOR_HINT = (
+    "Leave out the factor, and the units are converted for you. If it has another purpose, apply "
+    "it to one operand, as in col('bytes') / 1e6 / elapsed * hours(1)."
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Products:
+    """Converts products; ``convert_factor`` converts each of their factors."""
+
+    convert_factor: Callable[[Expr], Term]
+    findings: Findings
+
+    def convert(self, call: Call) -> Term:
+        """A product or quotient, whose factors are taken together so that order does not matter."""
+        if self._is_converted_by_hand(call):
+            return Term(call, COUNT)
+        factors = list(_factors(call, 1))
+        terms = [self.convert_factor(expr) for expr, _ in factors]
+        signs = [sign for _, sign in factors]
+        if any(term.kind is Kind.PENDING for term in terms):
+            return Term(_with_factors(call, iter(terms)), PENDING)
+        if sum(term.quantity.has_unit for term in terms) < 2:
+            return self._convert_pairwise(call, iter(terms))
+        unconverted = _with_factors(call, iter(terms))
+        if (length := _as_duration(terms, signs)) is not None:
+            return Term(unconverted, length)
+        terms, quantity = self._convert_lengths(terms, signs)
+        self._add_constant_factors(call, quantity)
+        return Term(_with_factors(call, iter(terms)), quantity, Term(unconverted, UNKNOWN))
+
+    def _is_converted_by_hand(self, call: Call) -> bool:
+        """Whether it is ``(t1 - t2) / days(1) * 1e6``, which is right without a conversion."""
+        if call.op != "mul":
+            return False
+        for ratio, factor in (call.args, call.args[::-1]):
+            if number_in(factor) == SECOND and isinstance(ratio, Call) and ratio.op == "div":
+                seconds, divisor = ratio.args
+                # With seconds(1), it could also be a conversion to microseconds.
+                is_constant = isinstance(divisor, Lit) and divisor.value != SECOND
+                if is_constant and self.convert_factor(divisor).quantity.unit in (0, 1):
+                    term = self.convert_factor(seconds)
+                    return term.expr is seconds and term.quantity.unit == SECOND
+        return False
+
+    def _convert_lengths(self, terms: list[Term], signs: list[int]) -> tuple[list[Term], Quantity]:
+        """The factors of a product of several lengths or rates in one unit, and its quantity."""
+        powers = {
+            term: term.quantity.power * sign
+            for term, sign in zip(terms, signs, strict=True)
+            if term.quantity.has_unit
+        }
+        durations = [term for term in powers if term.quantity.needs_unit]
+        if len({t.quantity.unit for t in durations}) == 1 and not sum(powers[t] for t in durations):
+            powers = {term: power for term, power in powers.items() if term not in durations}
+        power, units = sum(powers.values()), {term.quantity.unit for term in powers}
+        converted = [t for t in powers if t.quantity.is_duration and t.quantity.unit == SECOND]
+        if needs_conversion([*powers], self.findings):
+            converted += [term for term in powers if term.quantity.unit == 1]
+            terms, units = [in_seconds(t) if t in powers else t for t in terms], {SECOND}
+        elif any(t.quantity.needs_unit for t in powers) and (len(units) > 1 or power < 0):
+            self.findings.warn_of_unclear_unit(terms)  # another factor may correct it
+            return terms, UNKNOWN
+        if not power:
+            by_hand = float(SECOND) ** -sum(powers[term] for term in converted)
+            return terms, COUNT if by_hand == 1 else Quantity(Kind.RATIO, by_hand)
+        if len(units) > 1:
+            return terms, UNKNOWN
+        unit = units.pop()
+        is_duration = unit < SECOND and any(term.quantity.is_duration for term in powers)
+        return terms, power_of(Quantity(Kind.LENGTH, unit, is_duration), power)
+
+    def _convert_pairwise(self, call: Call, factors: Iterator[Term]) -> Term:
+        """A product with at most one length or rate among its factors."""
+        a, b = (
+            self._convert_pairwise(inner, factors)
+            if (inner := _inner_product(call, arg)) is not None
+            else next(factors)
+            for arg in call.args
+        )
+        sign = 1 if call.op == "mul" else -1
+        product = with_args(call, [a, b])
+        if sign < 0 and b.quantity.needs_unit and a.kind not in (Kind.CONSTANT, Kind.TIME):
+            if b.quantity.unit != MILLISECOND:  # days(7) / 1000 names the other side's unit
+                self.findings.warn_of_unclear_unit([a, b])
+            return Term(product, UNKNOWN)
+        if sign < 0 and a.quantity.needs_unit and b.kind is Kind.UNKNOWN:
+            # It is a ratio if the divisor is a length, and else a shorter length.
+            self.findings.warn_of_unclear_unit([a, b])
+            return Term(product, UNKNOWN)
+        if _is_correction(a, b, sign):
+            return Term(with_args(call, [self._undo_conversion(a), b]), UNKNOWN)
+        if sign > 0 and _is_correction(b, a, 1):
+            return Term(with_args(call, [a, self._undo_conversion(b)]), UNKNOWN)
+        if sign < 0 and a.kind is Kind.LENGTH and a.quantity.unit == SECOND:
+            self.findings.add_constants([b.expr])
+        timed = a.quantity if a.quantity.has_unit else power_of(b.quantity, sign)
+        self._add_constant_factors(call, timed)
+        return Term(product, _quantity_of_pair(a, b, sign))
+
+    def _undo_conversion(self, ratio: Term) -> Term:
+        """The ratio as written. Raises DefinitionError if it is a feature, which is converted."""
+        if ratio.unconverted is None:
+            raise DefinitionError(
+                "lengths of time in different units cancel, and the result is then scaled as if "
+                "to convert between seconds and microseconds",
+                _FACTOR_HINT,
+            )
+        self.findings.warn(
+            "has a factor that seems to convert between seconds and microseconds, so its "
+            f"durations are taken as microseconds. {_FACTOR_HINT}"
+        )
+        return ratio.unconverted
+
+    def _add_constant_factors(self, call: Call, timed: Quantity) -> None:
+        """Records the numbers in a product that may be durations, and would cancel its seconds."""
+        if timed.has_unit and timed.unit == SECOND:
+            for constant, sign in _constants(call, 1):
+                size = abs(number_in(constant) or 0)
+                if sign * timed.power < 0 and is_multiple(size, MINUTE / 2):
+                    self.findings.add_constants([constant])
+
+
+def _is_correction(ratio: Term, factor: Term, sign: int) -> bool:
+    """Whether the factor would correct a ratio of seconds and microseconds."""
+    scale = float(number_in(factor.expr) or 1) ** sign
+    return ratio.kind is Kind.RATIO and math.isclose(scale, ratio.quantity.unit or 1e6)
+
+
+def _quantity_of_pair(a: Term, b: Term, sign: int) -> Quantity:
+    """What ``a * b ** sign`` measures, if at most one of the two has a unit."""
+    if a.quantity.has_unit:
+        return rescale(a.quantity, 1 / float(number_in(b.expr) or 1) ** sign)
+    if b.quantity.has_unit and sign < 0:
+        return power_of(b.quantity, -1)
+    if b.quantity.has_unit:
+        return rescale(b.quantity, 1 / float(number_in(a.expr) or 1))
+    kinds = {a.kind, b.kind}
+    if kinds == {Kind.CONSTANT}:
+        return CONSTANT
+    return UNKNOWN if Kind.UNKNOWN in kinds else COUNT
+
+
+def _as_duration(terms: Sequence[Term], signs: Sequence[int]) -> Quantity | None:
+    """``(t1 - t2) * seconds(1)`` takes the difference as a number of seconds."""
+    if signs == [1, 1]:
+        for length, factor in (terms, terms[::-1]):
+            is_second = isinstance(factor.expr, DurationLit) and factor.expr.value == SECOND
+            if is_second and factor.quantity.unit == 1 and length.quantity == SECONDS:
+                return factor.quantity
+    return None
+
+
+def _inner_product(call: Call, arg: Expr) -> Call | None:
+    """The argument, if it continues the product. A constant, which may convert a unit, ends it."""
+    if not isinstance(arg, Call) or not {call.op, arg.op} <= {"mul", "div"}:
+        return None
+    return arg if all(number_in(each) is None for each in (*call.args, *arg.args)) else None
+
+
+def _signed_args(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
+    return zip(call.args, (sign, sign if call.op == "mul" else -sign), strict=True)
+
+
+def _factors(call: Call, sign: int) -> Iterator[tuple[Expr, int]]:
+    """The factors of a product from left to right, with -1 for those that divide and else 1."""
+    for arg, exponent in _signed_args(call, sign):
+        yield from (
+            _factors(inner, exponent)
+            if (inner := _inner_product(call, arg)) is not None
+            else [(arg, exponent)]
+        )
+
+
+def _constants(expr: Expr, sign: int) -> Iterator[tuple[Expr, int]]:
+    """The plain numbers among the factors of a product, at any depth."""
+    if isinstance(expr, Call) and expr.op in ("mul", "div", "floordiv"):
+        for arg, exponent in _signed_args(expr, sign):
+            yield from _constants(arg, exponent)
+    elif number_in(expr) is not None:
+        yield expr, sign
+
+
+def _with_factors(call: Call, factors: Iterator[Term]) -> Call:
+    terms = [
+        Term(_with_factors(inner, factors), UNKNOWN)
+        if (inner := _inner_product(call, a)) is not None
+        else next(factors)
+        for a in call.args
+    ]
+    return with_args(call, terms)

@@ -1,0 +1,101 @@
+"""What a value measures, and how scaling it or raising it to a power changes that."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from tondo.features.dtypes import DType
+from tondo.features.durations import HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
+
+
+class Kind(Enum):
+    """What a value measures."""
+
+    TIME = auto()
+    LENGTH = auto()
+    """A length of time in a known unit."""
+    POWER = auto()
+    """Any other power of a length of time, such as a rate."""
+    COUNT = auto()
+    """A number without a unit."""
+    RATIO = auto()
+    """A number in which lengths of time cancel, after one of them was converted."""
+    CONSTANT = auto()
+    UNKNOWN = auto()
+    PENDING = auto()
+    """It depends on another view, which only a service resolves."""
+
+
+@dataclass(frozen=True, slots=True)
+class Quantity:
+    """What a value measures. For a length, ``unit`` is the µs that 1 stands for.
+
+    ``is_duration`` means that the length comes from ``days()`` or the like. ``power`` is the
+    exponent of time: -1 for a rate per ``unit``, where 0 is an unclear unit. For a ratio, ``unit``
+    is the factor that would have corrected it by hand.
+    """
+
+    kind: Kind
+    unit: float = 0
+    is_duration: bool = False
+    power: float = 1
+
+    @property
+    def has_unit(self) -> bool:
+        """Whether it is a length of time, or a power of one."""
+        return self.kind in (Kind.LENGTH, Kind.POWER)
+
+    @property
+    def needs_unit(self) -> bool:
+        """Whether it is a duration that has not been converted to seconds or a larger unit."""
+        return self.is_duration and self.unit < SECOND
+
+
+TIME, COUNT, UNKNOWN = Quantity(Kind.TIME), Quantity(Kind.COUNT), Quantity(Kind.UNKNOWN)
+CONSTANT, PENDING = Quantity(Kind.CONSTANT), Quantity(Kind.PENDING)
+SECONDS, MICROSECONDS = Quantity(Kind.LENGTH, SECOND), Quantity(Kind.LENGTH, 1)
+
+
+def says_microseconds(name: str) -> bool:
+    """Whether the name of a column or feature states that it is in microseconds."""
+    return name.lower().endswith(("_us", "_usec", "_micros", "_microseconds"))
+
+
+def quantity_of_test_value(name: str, dtype: DType) -> Quantity:
+    """What a feature measures of which only a test value is known: a number is in seconds."""
+    if dtype == "time":
+        return TIME
+    return MICROSECONDS if says_microseconds(name) else SECONDS
+
+
+def rescale(length: Quantity, divisor: float) -> Quantity:
+    """The quantity after a division: by 2 it is half as long, by 3,600 it is in another unit."""
+    if length.kind is Kind.POWER:
+        return _rescale_power(length, divisor)
+    unit = length.unit * divisor
+    for known in (1, MILLISECOND, SECOND, MINUTE):
+        if math.isclose(unit, known):
+            return replace(length, unit=known)
+    is_nanoseconds = math.isclose(unit, 1e-3) and not length.is_duration
+    return replace(length, unit=unit) if is_multiple(unit, HOUR) or is_nanoseconds else length
+
+
+def _rescale_power(quantity: Quantity, divisor: float) -> Quantity:
+    """A rate times 3,600 may be per hour, or 3,600 times as high: its unit is then unclear."""
+    unit = quantity.unit * abs(divisor) ** (1 / quantity.power)
+    if math.isclose(unit, quantity.unit):
+        return quantity
+    if quantity.unit == 1 and math.isclose(unit, SECOND):
+        return replace(quantity, unit=SECOND)
+    is_unit = math.isclose(unit, 1) or math.isclose(unit, MINUTE) or is_multiple(unit, HOUR)
+    return replace(quantity, unit=0) if is_unit else quantity
+
+
+def power_of(quantity: Quantity, exponent: float) -> Quantity:
+    """What a power of the quantity measures."""
+    power = quantity.power * exponent
+    if not quantity.has_unit or not power:
+        return UNKNOWN
+    return replace(quantity, kind=Kind.LENGTH if power == 1 else Kind.POWER, power=power)

@@ -1,0 +1,109 @@
+"""Units of values that are added, compared or chosen from, and so must share one."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from tondo.features.durations import MILLISECOND, SECOND
+from tondo.features.errors import DefinitionError
+from tondo.features.language.expressions import Call, DurationLit, Expr, Lit
+from tondo.features.language.units.findings import RATE_HINT, Findings, unit_mismatch
+from tondo.features.language.units.quantities import (
+    CONSTANT,
+    PENDING,
+    SECONDS,
+    TIME,
+    UNKNOWN,
+    Kind,
+    Quantity,
+)
+from tondo.features.language.units.terms import Term, in_seconds, with_args
+
+
+def in_one_unit(terms: list[Term], findings: Findings) -> tuple[list[Term], Quantity]:
+    """The terms in a common unit, and their quantity. Raises DefinitionError if there is none."""
+    kinds = {term.kind for term in terms} - {Kind.CONSTANT}
+    if Kind.TIME in kinds:
+        return terms, TIME  # type checking refuses times that are mixed with numbers
+    if Kind.PENDING in kinds:
+        return terms, PENDING
+    lengths = [term.quantity for term in terms if term.quantity.has_unit]
+    units, powers = {q.unit for q in lengths}, {q.power for q in lengths}
+    if any(unit >= SECOND for unit in units) and any(is_rate_constant(t.expr) for t in terms):
+        raise DefinitionError(
+            "a constant is a number divided by a duration, or a product of durations", RATE_HINT
+        )
+    if any(length.needs_unit for length in lengths):
+        has_plain_number = not kinds <= {Kind.LENGTH, Kind.POWER}
+        if has_plain_number and units == {MILLISECOND}:
+            return terms, UNKNOWN  # days(7) / 1000 names the other side's unit
+        if len(powers) > 1:
+            raise unit_mismatch(terms)
+        if len(units) == 1 and not has_plain_number:
+            return terms, replace(lengths[0], is_duration=True)
+        # hours(1) / 1000 may be 3.6 seconds in microseconds.
+        if all(length.unit == 1 or length.needs_unit for length in lengths):
+            findings.warn_of_unclear_unit(terms)
+            return terms, UNKNOWN
+        if has_plain_number or units != {1, SECOND}:
+            raise unit_mismatch(terms)
+    if len(powers) > 1:
+        return terms, UNKNOWN
+    if needs_conversion(terms, findings):
+        terms, units = [in_seconds(term) for term in terms], {SECOND}
+    if units == {SECOND} and powers == {1}:
+        findings.add_constants([term.expr for term in terms])
+    if len(units) == 1:
+        return terms, replace(lengths[0], unit=units.pop(), is_duration=False)
+    if not kinds:
+        return terms, CONSTANT
+    if len(kinds) > 1 or units:
+        return terms, UNKNOWN
+    quantities = {term.quantity for term in terms} - {CONSTANT}
+    return terms, quantities.pop() if len(quantities) == 1 else Quantity(kinds.pop())
+
+
+def is_rate_constant(expr: Expr) -> bool:
+    """Whether it is a constant such as ``100 / hours(1)``."""
+    return isinstance(expr, DurationLit) and not expr.unit
+
+
+def needs_conversion(terms: Sequence[Term], findings: Findings) -> bool:
+    """Whether a duration in microseconds meets seconds."""
+    quantities = [term.quantity for term in terms if term.quantity.has_unit]
+    if {quantity.unit for quantity in quantities} != {1, SECOND}:
+        return False
+    if any(quantity.needs_unit for quantity in quantities):
+        return True
+    # A name is too weak a reason to change a value: sales_us may be those of a country.
+    findings.warn(
+        "combines seconds with a value that seems to be in microseconds. If so, its values are "
+        "wrong: divide that value by 1e6."
+    )
+    return False
+
+
+def add_to_time(call: Call, a: Term, b: Term) -> Term:
+    """A sum or difference with a time: the seconds between two times, or a time that is moved."""
+    time, other = (a, b) if a.kind is Kind.TIME else (b, a)
+    unchanged = with_args(call, [a, b])
+    if call.op == "sub" and (other.kind is Kind.TIME or time is b):
+        return Term(unchanged, SECONDS)
+    if other.kind is Kind.PENDING:
+        return Term(unchanged, SECONDS if call.op == "sub" else PENDING)
+    if other.kind is not Kind.LENGTH:
+        return Term(unchanged, TIME)  # type checking refuses it
+    if other.quantity.unit not in (1, SECOND):
+        raise unit_mismatch([other])
+    moved = Call(call.op, (time.expr.cast(int), _whole_microseconds(other)))
+    return Term(moved.cast("time"), TIME)
+
+
+def _whole_microseconds(length: Term) -> Expr:
+    expr, unit = length.expr, length.quantity.unit
+    if isinstance(expr, Lit) and expr.dtype == "int" and unit == 1:
+        return expr
+    if unit != 1:
+        expr = Call("mul", (expr, Lit(float(unit), "float")))
+    return Call("add", (expr, Lit(0.5, "float"))).floor().cast(int)
