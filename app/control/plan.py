@@ -20,6 +20,7 @@ from tondo.app.control.policies import (
     check_experiments,
     check_fallbacks,
     check_rollouts,
+    served_models,
     unstaged,
 )
 from tondo.app.control.resources import Resource, Stored
@@ -131,6 +132,7 @@ def plan(
     warnings = (
         *consequences.warnings(new),
         *unstaged(after, new),
+        *_unserved(after, new, hidden),
         *units.warnings(hidden),
         *over(visible),
         *_shared_storage(written, [each for each in after if each.address not in hidden]),
@@ -183,6 +185,22 @@ def _with_dependencies(resources: Sequence[Resource], hidden: Collection[str]) -
         kept |= needed
         waiting += needed
     return [each for each in resources if each.address in kept]
+
+
+def _unserved(
+    resources: Sequence[Resource], touched: Collection[str], hidden: Collection[str]
+) -> Iterator[str]:
+    """Warnings for deployments whose model name another one has, if either is in ``touched``."""
+    served = served_models(resources)
+    for deployment in (each for each in resources if each.kind == "Deployment"):
+        model = deployment.spec.get("model") or deployment.spec["family"]
+        pair = served[model].address, deployment.address
+        if pair[0] != pair[1] and any(address in touched for address in pair):
+            first, second = ("a deployment of another project" if a in hidden else a for a in pair)
+            yield (
+                f"{second} will answer no requests: {first} also serves as {model}, and comes "
+                "first by name. Set another spec.model in one of them, or remove it."
+            )
 
 
 def _shared_storage(written: Sequence[Resource], resources: Sequence[Resource]) -> Iterator[str]:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any, TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from tondo.features.yaml_text import typed
+from tondo.features.yaml_text import Unquoted, typed
 
+FieldPath = tuple[str | int, ...]
 Model = TypeVar("Model", bound=BaseModel)
 
 
@@ -22,3 +23,23 @@ def validated(model: type[Model], data: Mapping[str, Any]) -> Model:
     except ValidationError as error:
         rejected = {id(each["input"]) for each in error.errors()}
     return model.model_validate(typed(dict(data), lambda value: id(value) in rejected))
+
+
+def misread_values(
+    written: Any, used: Any, path: FieldPath = ()
+) -> Iterator[tuple[FieldPath, Any, Any]]:
+    """The values that are blank, or booleans in place of numbers: path, written and used value.
+
+    Validation accepts both, as earlier releases did, but the result may not be what was meant.
+    """
+    meaning = written.meaning if isinstance(written, Unquoted) else written
+    if isinstance(written, Mapping) and isinstance(used, Mapping):
+        for name, value in written.items():
+            yield from misread_values(value, used.get(name), (*path, name))
+    elif isinstance(written, list) and isinstance(used, list):
+        for index, pair in enumerate(zip(written, used, strict=False)):
+            yield from misread_values(*pair, (*path, index))
+    elif written is None or (isinstance(meaning, bool) and type(used) in (int, float)):
+        yield path, written, used
+    elif meaning is False and used is None:  # a spec omits some fields that are 0
+        yield path, written, 0

@@ -28,13 +28,20 @@ class Document:
 
     def place(self, *path: object) -> str:
         """``file:line:column`` of the field at a path, or of the nearest one around it."""
+        return _place(self.file, self._locate(path)[0])
+
+    def is_blank(self, *path: object) -> bool:
+        """Whether nothing, not even ``null``, is written after the field at a path."""
+        return bool(self._locate(path)[1].value == "")
+
+    def _locate(self, path: tuple[object, ...]) -> tuple[yaml.Mark, yaml.Node]:
         mark, node = self.node.start_mark, self.node
         for part in path:
             inner = _inside(node, part)
             if inner is None:
                 break
             mark, node = inner
-        return _place(self.file, mark)
+        return mark, node
 
 
 def read_documents(text: str, file: str) -> list[Document]:

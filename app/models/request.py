@@ -10,16 +10,11 @@ from pathlib import Path
 from typing import Any
 
 import orjson
-import yaml
 
 from tondo.app.errors import BadInput
 from tondo.app.platform.job_files import write_whole
-from tondo.features.yaml_text import as_written, read_yaml_text, typed
 
 _FILE = "asked.json"
-_NAMES = ("baselines", "without")
-"""The settings whose values are names, whatever they look like."""
-_COUNTS = ("rounds", "early_stopping", "report_every", "seed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,26 +100,6 @@ def new_run_id(family: str) -> str:
     """A readable, unique id for a run."""
     moment = datetime.now(UTC).strftime("%Y%m%d-%H%M%S")
     return f"{family}-{moment}-{secrets.token_hex(4)}"
-
-
-def read_settings(texts: Mapping[str, str]) -> dict[str, Any]:
-    """``k=v`` as numbers, booleans or text. Raises BadInput for a value that would be lost."""
-    return {name: _read_setting(name, text) for name, text in texts.items()}
-
-
-def _read_setting(name: str, text: str) -> Any:
-    try:
-        value = read_yaml_text(text)
-    except yaml.YAMLError as error:
-        raise BadInput(f"cannot read a setting: {error}", "Put its value in quotes.") from None
-    if name in _NAMES:
-        return as_written(value)
-    if not text.strip():
-        raise BadInput(f"the setting {name} has no value", f"Write {name}=VALUE, or leave it out.")
-    value = typed(value)
-    if name in _COUNTS and isinstance(value, float) and not value.is_integer():
-        raise BadInput(f"{name}={text} is not a whole number", f"Write for example {name}=100.")
-    return value
 
 
 def keep_request(folder: Path, request: RunRequest) -> None:

@@ -28,7 +28,6 @@ from tondo.app.models.request import (
     keep_request,
     kept_request,
     new_run_id,
-    read_settings,
 )
 from tondo.app.models.run import Advance, Run
 from tondo.app.models.runs import record_run
@@ -42,6 +41,7 @@ from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import latest_progress, read_error, read_result, write_error
 from tondo.app.platform.submitters import AUTOMATIONS, current_job, submitter_for, variables_for
 from tondo.app.projects.loading import model_files
+from tondo.app.projects.training_settings import read_settings
 from tondo.training.canvas import Resources
 from tondo.training.provenance import code_state
 

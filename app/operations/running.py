@@ -41,6 +41,7 @@ from tondo.app.operations.permissions import (
 from tondo.app.operations.subjects import families_in, home_of, homes_in
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.http import ask_service
+from tondo.app.store.online import old_data_in
 from tondo.app.times import read_duration, read_length, read_moment
 
 
@@ -201,7 +202,8 @@ def example(platform: Platform, who: Identity, model: str) -> Data:
         request = example_of(platform, version, spec.part)
     command = predict_command(spec.served_as, request)
     about = {"model": spec.served_as, "version": version.name, "predict": command}
-    return {**about, "request": request}
+    remarks = old_data_in(platform, version.service) if version.service else []
+    return {**about, "request": request, **({"remarks": remarks} if remarks else {})}
 
 
 @operation("POST", "/experiments/{experiment}/adaptation", Role.OWNER)

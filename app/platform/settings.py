@@ -6,6 +6,7 @@ No other module reads configuration or ``TONDO_*`` variables.
 from __future__ import annotations
 
 import copy
+import logging
 import os
 import re
 from collections.abc import Mapping
@@ -25,12 +26,13 @@ from pydantic import (
 )
 
 from tondo.app.access.private_urls import LOOPBACK, is_private
-from tondo.app.control.validation import validated
+from tondo.app.control.validation import misread_values, validated
 from tondo.app.errors import SettingsError
 from tondo.app.platform.disks import is_shared
 from tondo.features.naming import did_you_mean
 from tondo.features.yaml_text import read_yaml_text
 
+_log = logging.getLogger("tondo.settings")
 CONFIGS = Path(__file__).resolve().parents[2] / "configs"
 _DEFAULTS = CONFIGS / "base.yaml"
 PREFIX = "TONDO_"
@@ -79,7 +81,7 @@ def _comma_separated(value: Any) -> Any:
     """Accepts a YAML number or list as comma-separated text."""
     if isinstance(value, list):
         return ",".join(map(str, value))
-    return str(value) if isinstance(value, int) else value
+    return str(value) if type(value) is int else value
 
 
 def _has_password(url: str) -> bool:
@@ -463,14 +465,26 @@ def load_settings(
     """
     environ = os.environ if environ is None else environ
     file = config or environ.get(CONFIG_VARIABLE)
-    data = _overlaid(_defaults(), _read(Path(file)), str(file)) if file else _defaults()
+    written = _read(Path(file)) if file else {}
+    data = _overlaid(_defaults(), written, str(file))
     settings = checked_settings(_with_environment(data, environ))
+    if file:
+        _warn_of_misread(written, settings, str(file))
     try:
         home = (directory or Path.cwd()) / settings.home.expanduser()
     except RuntimeError as error:
         what = f"setting home = {str(settings.home)!r}: {error}"
         raise SettingsError(what, "Write the full path.") from None
     return settings.model_copy(update={"home": Path(os.path.abspath(home))})
+
+
+def _warn_of_misread(written: Mapping[str, Any], settings: Settings, file: str) -> None:
+    for path, value, used in misread_values(written, settings.model_dump(mode="json")):
+        key = ".".join(map(str, path))
+        if value is not None:
+            _log.warning("%s: %s is %s, which is read as %g", file, key, str(value).lower(), used)
+        elif used not in ("", None) and not isinstance(used, dict):  # a group may be all comments
+            _log.warning("%s: %s is blank, and is ignored", file, key)
 
 
 def config_file(config: Path | None, environ: Mapping[str, str]) -> str:

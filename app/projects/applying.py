@@ -13,19 +13,20 @@ from tondo.app.control.differences import changed_fields
 from tondo.app.control.history import earlier
 from tondo.app.control.names import with_own_names
 from tondo.app.control.others_changes import plan_in
-from tondo.app.control.resources import Resource
+from tondo.app.control.resources import Resource, of_definition
 from tondo.app.control.service import apply_arguments
+from tondo.app.control.unit_warnings import UnitCheck
 from tondo.app.control.visibility import Visibility
 from tondo.app.errors import Conflict
 from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.table_owners import check_new_tables
-from tondo.app.projects.blank_fields import blank_fields
 from tondo.app.projects.history_notes import with_history_notes
 from tondo.app.projects.loading import check_against_tables, load_path, load_paths
 from tondo.app.projects.references import unknown_references
 from tondo.app.projects.unmatched_names import unmatched_names
+from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
 from tondo.features.sources import Source
 
@@ -36,7 +37,7 @@ Data = dict[str, Any]
 class PlannedChange:
     """A planned change of the catalog; ``why`` it is made, if that is known, is recorded.
 
-    ``left_out`` are the warnings about what the files define but is not applied.
+    ``file_warnings`` are those of ``load_paths``, which only the machine with the files can find.
     """
 
     platform: Platform
@@ -45,7 +46,7 @@ class PlannedChange:
     resources: Sequence[Resource]
     planned: Data
     why: str = ""
-    left_out: Sequence[str] = ()
+    file_warnings: Sequence[str] = ()
 
     @property
     def is_empty(self) -> bool:
@@ -101,7 +102,7 @@ class PlannedChange:
         if {each.address for each in named} == {each.address for each in self.resources}:
             return None
         arguments = {**self.arguments, **apply_arguments(named, self.arguments["whole"])}
-        planned = _change(self.platform, self.commands, named, arguments, self.left_out)
+        planned = _change(self.platform, self.commands, named, arguments, self.file_warnings)
         return replace(planned, why=self.why)
 
 
@@ -110,8 +111,8 @@ def change(platform: Platform, paths: Sequence[Path], who: str) -> Iterator[Plan
     """Plans to apply the paths, and keeps the control plane open to do so."""
     folders = " ".join(path.resolve().name for path in paths)
     with failure_on_record(platform, PLATFORM, "resources", "apply", folders):
-        resources, whole, left_out = load(platform, paths)
-        with changing(platform, resources, whole, who, left_out) as planned:
+        resources, whole, file_warnings = load(platform, paths)
+        with changing(platform, resources, whole, who, file_warnings) as planned:
             yield planned
 
 
@@ -121,11 +122,13 @@ def changing(
     resources: Sequence[Resource],
     whole: Sequence[str],
     who: str,
-    left_out: Sequence[str] = (),
+    file_warnings: Sequence[str] = (),
 ) -> Iterator[PlannedChange]:
     """The same for resources that were loaded and checked already."""
     with control(platform, who) as commands:
-        yield _change(platform, commands, resources, apply_arguments(resources, whole), left_out)
+        yield _change(
+            platform, commands, resources, apply_arguments(resources, whole), file_warnings
+        )
 
 
 @contextmanager
@@ -148,15 +151,17 @@ def _change(
     commands: Control,
     resources: Sequence[Resource],
     arguments: Data,
-    left_out: Sequence[str] = (),
+    file_warnings: Sequence[str] = (),
 ) -> PlannedChange:
     if _is_limited(platform):  # the control plane does not know what is hidden from the caller
         is_undo = arguments.get("is_undo", False)
         planned, _ = _planned(platform, resources, arguments["whole"], is_undo=is_undo)
     else:
         planned = _with_references(platform, resources, commands.ask("plan", arguments))
-    planned = _with_warnings(planned, left_out)
-    return PlannedChange(platform, commands, arguments, resources, planned, left_out=left_out)
+    planned = _with_warnings(planned, file_warnings)
+    return PlannedChange(
+        platform, commands, arguments, resources, planned, file_warnings=file_warnings
+    )
 
 
 def _is_limited(platform: Platform) -> bool:
@@ -173,35 +178,35 @@ def _with_consequences(changes: Sequence[Data], planned: Sequence[Data]) -> list
 def _with_references(platform: Platform, resources: Sequence[Resource], planned: Data) -> Data:
     """The plan with what the control plane does not know: unknown names, and missing history."""
     names = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
-    names += blank_fields(resources)
+    names += _open_view_warnings(platform, resources)
     return _with_warnings(with_history_notes(platform, resources, planned), names)
 
 
 def _with_warnings(planned: Data, warnings: Sequence[str]) -> Data:
-    return {**planned, "warnings": [*planned["warnings"], *warnings]}
+    return {**planned, "warnings": list(dict.fromkeys([*planned["warnings"], *warnings]))}
 
 
-def plan_resources(
-    platform: Platform,
-    resources: Sequence[Resource],
-    whole: Sequence[str],
-    left_out: Sequence[str] = (),
-) -> Data:
+def _open_view_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
+    """The warnings about units in views whose columns get their types from a table."""
+    for resource in resources:
+        view = resource.definition if resource.kind == "FeatureView" else None
+        if isinstance(view, FeatureView) and view.source.is_open:
+            library = Library()
+            library.add(view)
+            typed = platform.with_table_schemas(library).view(view.name)
+            yield from UnitCheck((), [of_definition(typed)]).warnings()
+
+
+def plan_resources(platform: Platform, resources: Sequence[Resource], whole: Sequence[str]) -> Data:
     """What applying resources would change, for which ``whole`` lists the complete projects."""
-    return _with_warnings(_planned(platform, resources, whole)[0], left_out)
+    return _planned(platform, resources, whole)[0]
 
 
-def diff_resources(
-    platform: Platform,
-    resources: Sequence[Resource],
-    whole: Sequence[str],
-    left_out: Sequence[str] = (),
-) -> Data:
-    """The same field by field."""
+def diff_resources(platform: Platform, resources: Sequence[Resource], whole: Sequence[str]) -> Data:
+    """What applying resources would change, field by field."""
     planned, before = _planned(platform, resources, whole)
     changes = changed_fields(planned["changes"], before, resources)
-    warnings = [*planned["warnings"], *left_out]
-    return {"changes": changes, "warnings": warnings, "position": planned["position"]}
+    return {"changes": changes, "warnings": planned["warnings"], "position": planned["position"]}
 
 
 def _planned(
@@ -223,11 +228,11 @@ def _planned(
 
 def load(platform: Platform, paths: Sequence[Path]) -> tuple[list[Resource], list[str], list[str]]:
     """The result of ``load_paths``, with the resources named and checked against the tables."""
-    resources, whole, left_out = load_paths(paths, platform.known_views())
+    resources, whole, file_warnings = load_paths(paths, platform.known_views())
     with platform.catalog() as catalog:
         resources = with_own_names(resources, catalog.resources())
     check(platform, resources)
-    return resources, whole, left_out
+    return resources, whole, file_warnings
 
 
 def own_library(platform: Platform, path: Path) -> Library:

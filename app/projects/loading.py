@@ -24,7 +24,8 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.resources import Resource, make, of_definition, read_yaml
 from tondo.app.errors import BadInput, DefinitionError, NotFound, TondoError
-from tondo.app.projects import unapplied
+from tondo.app.projects import model_checks, unapplied
+from tondo.app.projects.field_warnings import field_warnings
 from tondo.app.projects.source_lines import YAML, placed_at, places_of
 from tondo.app.projects.unapplied import BIND_DEFINITION, FAMILY, MOVE_MODEL, Unapplied
 from tondo.features.definitions import Entity, FeatureService, FeatureView, RequestView, Source
@@ -58,13 +59,15 @@ class Loaded:
     whole: bool
     others: tuple[Unapplied, ...] = ()
     warnings: tuple[str, ...] = ()
+    models: tuple[CanvasModel, ...] = ()
 
 
 def load_paths(
     paths: Sequence[Path], earlier: Sequence[FeatureView] = ()
 ) -> tuple[list[Resource], list[str], list[str]]:
-    """The resources of paths, the projects that were loaded whole, and what was left out.
+    """The resources of paths, the projects that were loaded whole, and warnings about the files.
 
+    Every check that needs the files belongs here, because a remote platform gets only data.
     Raises the errors of ``load_path``, and BadInput if the files define nothing to apply.
     """
     loaded = [load_path(path, earlier) for path in paths]
@@ -79,7 +82,24 @@ def load_paths(
         )
     warnings += [f"{path} has no definition, model or resource to apply" for path in empty]
     warnings += [line for part in loaded for line in part.warnings]
+    models = [model for part in loaded for model in part.models]
+    warnings += field_warnings(resources)
+    warnings += model_checks.unit_warnings(models, resources)
+    for schedule in (r for r in resources if r.kind == "Schedule" and r.spec["settings"]):
+        warnings += model_checks.check_schedule(schedule, _scheduled_model(schedule, models))
     return resources, [each.project for each in loaded if each.whole], warnings
+
+
+def _scheduled_model(schedule: Resource, loaded: Sequence[CanvasModel]) -> CanvasModel | None:
+    """The model that a schedule trains, if it was loaded or is in the schedule's project."""
+    family = schedule.spec["family"]
+    for model in loaded:
+        if model.family == family:
+            return model
+    try:
+        return load_model(find_model(family, import_folders(Path(schedule.origin))))
+    except (NotFound, DefinitionError):  # an error in another file must not block this one
+        return None
 
 
 def load_path(path: Path, earlier: Sequence[FeatureView] = ()) -> Loaded:
@@ -171,21 +191,25 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
             others += _nested_definitions(file, module)
         others += _other_models(file, module)
     warnings = tuple(line for file in modules for line in unapplied.overwritten(file))
-    return Loaded(name, tuple(unique(placed)), True, _without_repeats(others), warnings)
+    models = tuple(_model_in(modules[file], file) for file in model_files(directory))
+    return Loaded(name, tuple(unique(placed)), True, _without_repeats(others), warnings, models)
 
 
 def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
     module = _run(file)
     resources = _definitions(file, module, earlier)
+    models: tuple[CanvasModel, ...] = ()
     if len(file.parents) > 2 and file in model_files(file.parents[2]):
         resources.append(_family(file, module))
+        models = (_model_in(module, file),)
     others = [
         *unapplied.in_file(file),
         *_nested_definitions(file, module),
         *_other_models(file, module),
     ]
     warnings = tuple(unapplied.overwritten(file))
-    return replace(_load_file(file, resources), others=_without_repeats(others), warnings=warnings)
+    loaded = _load_file(file, resources)
+    return replace(loaded, others=_without_repeats(others), warnings=warnings, models=models)
 
 
 def _without_repeats(others: Iterable[Unapplied]) -> tuple[Unapplied, ...]:

@@ -11,7 +11,7 @@ from tondo.app.control.selecting import is_pattern
 from tondo.app.control.version_facts import metrics_in
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
-from tondo.app.projects.source_lines import places_of
+from tondo.app.projects.source_lines import location_prefix
 from tondo.features.naming import did_you_mean
 from tondo.training.gallery import Gallery, Search
 
@@ -59,10 +59,10 @@ def _unknown(known: Mapping[str, str], resource: Resource, kind: str, name: str)
     is_near = is_pattern(name) and resource.project
     addresses = _near(known, resource) if is_near else known
     names = [a.removeprefix(f"{kind}/") for a in addresses if a.startswith(f"{kind}/")]
-    place = places_of(resource, "spec", naming_field(resource)[1])[-1]
+    prefix = location_prefix(resource, "spec", naming_field(resource)[1])
     where = f" in {resource.project}" if is_near else ""
     what = f"{resource.address} names {kind}/{name}, which does not exist{where}"
-    return f"{place}: {what}. {did_you_mean(name, names, 'names')}"
+    return f"{prefix}{what}. {did_you_mean(name, names, 'names')}"
 
 
 def _unknown_metrics(gallery: Gallery, resources: Sequence[Resource]) -> Iterator[str]:
@@ -73,8 +73,8 @@ def _unknown_metrics(gallery: Gallery, resources: Sequence[Resource]) -> Iterato
     for rule in rules:
         for name in sorted(metrics_in(rule.spec["only_if"])):
             if problem := _unknown_metric(gallery, name):
-                place = places_of(rule, "spec", "only_if")[-1]
-                yield f"{place}: {rule.address}: {problem}"
+                prefix = location_prefix(rule, "spec", "only_if")
+                yield f"{prefix}{rule.address}: {problem}"
 
 
 def _unknown_metric(gallery: Gallery, name: str) -> str:

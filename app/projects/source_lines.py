@@ -55,6 +55,11 @@ def places_of(resource: Resource, *field: str | int) -> list[str]:
     return [each.place(*path) for each in documents if each.address == address] or [str(file)]
 
 
+def location_prefix(resource: Resource, *field: str | int) -> str:
+    """The start of a warning about a field; empty for a resource that was sent without its file."""
+    return f"{places_of(resource, *field)[-1]}: " if resource.origin else ""
+
+
 def _makes_model(node: ast.AST) -> bool:
     return isinstance(node, ast.Assign) and "MODEL" in map(ast.unparse, node.targets)
 

@@ -27,6 +27,13 @@ _KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
 _PACKAGES = ("tondo", "features", "training", "definitions")
 _SKIPPED_FOLDERS = ("__pycache__", "node_modules", "site-packages", "tests", "mlruns")
 _RESOURCE = re.compile(r"""apiVersion["']?\s*:\s*["']?tondo/""")
+_PYTHON = (".py", ".py.txt")
+_NEVER_RESOURCES = (
+    *(".md", ".rst", ".html", ".ipynb", ".sh", ".log"),  # these may quote one
+    *(".csv", ".tsv", ".jsonl", ".parquet", ".arrow", ".avro", ".gz", ".zip", ".png", ".jpg"),
+    *("~", ".bak", ".orig", ".rej"),
+)
+"""Endings of documents, data and backups."""
 _LARGEST = 2_000_000
 """Larger files are data, and are not searched."""
 _MOST = 10
@@ -65,7 +72,7 @@ def warnings_about(candidates: Iterable[Unapplied], applied: Collection[str]) ->
 def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unapplied]:
     """What the files of a project seem to define; ``executed`` are those that were run."""
     files = list(_files(directory))
-    trees = {file: _parsed(file) for file in files if file.suffix.lower() == ".py"}
+    trees = {file: _parsed(file) for file in files if file.name.lower().endswith(_PYTHON)}
     factories = {name: kind for tree in trees.values() for name, kind in _factories(tree)}
     imported = _imported(trees, executed)
     for file, tree in trees.items():
@@ -76,8 +83,8 @@ def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unappl
                 hint = MOVE_MODEL if kind == FAMILY else how
                 yield Unapplied(file, call.lineno, kind, name, hint)
     for file in files:
-        suffix = file.suffix.lower()
-        if suffix == ".json" or (suffix in YAML and file.parent != directory):
+        is_read = file.suffix.lower() in YAML and file.parent == directory
+        if not (is_read or file in trees or file.name.lower().endswith(_NEVER_RESOURCES)):
             yield from _resources(file, directory)
 
 
@@ -246,7 +253,10 @@ def _resources(file: Path, directory: Path) -> Iterator[Unapplied]:
     text = _text(file)
     if not _RESOURCE.search(text):
         return
-    hint = f"Only YAML files directly in {directory} are read: move it there, as {file.stem}.yaml."
+    stem = file.name.partition(".")[0]
+    hint = f"Only .yaml and .yml files directly in {directory} are read: make it {stem}.yaml there."
+    # An editor may have saved changes to deployment.yaml as deployment.yaml.txt.
+    is_misnamed = file.parent == directory and file.suffix.lower() != ".json"
     try:
         documents = read_documents(text, str(file))
     except BadInput:
@@ -254,4 +264,6 @@ def _resources(file: Path, directory: Path) -> Iterator[Unapplied]:
         return
     for document in (each for each in documents if each.address):
         kind, _, name = document.address.partition("/")
+        if is_misnamed:  # without a name, it is reported even if another file defines it too
+            kind, name = document.address, ""
         yield Unapplied(file, document.node.start_mark.line + 1, kind, name, hint)

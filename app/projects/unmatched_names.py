@@ -20,7 +20,7 @@ from tondo.app.control.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.chain_conditions import check_chain
-from tondo.app.projects.source_lines import places_of
+from tondo.app.projects.source_lines import location_prefix
 from tondo.features.naming import did_you_mean, short_name
 from tondo.features.sources import Source
 from tondo.training.gallery import read_reference
@@ -53,8 +53,8 @@ def unmatched_names(platform: Platform, resources: Sequence[Resource]) -> list[s
         if resource.kind == "Chain":
             lines += check_chain(resource, names.fields)
         for field, problem in names.problems(resource):
-            place = f"{places_of(resource, 'spec', *field)[-1]}: " if resource.origin else ""
-            lines.append(f"{place}{resource.address}: {problem}")
+            prefix = location_prefix(resource, "spec", *field)
+            lines.append(f"{prefix}{resource.address}: {problem}")
     return lines
 
 

@@ -16,7 +16,7 @@ import pyarrow as pa
 from tondo.app.control.names import VIEW
 from tondo.app.control.plane import EVENTS, PREDICTIONS, stream_actor, stream_actors
 from tondo.app.control.view_versions import Defined
-from tondo.app.errors import BadInput, Conflict, Unavailable
+from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.app.platform.cluster import Cluster, actor_names, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.store.old_data import old_data_remarks
@@ -33,7 +33,7 @@ from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Cell, Version
 from tondo.features.online.tail_cells import tail_cells
-from tondo.features.plan import ServicePlan, ViewPlan
+from tondo.features.plan import ServicePlan, ViewPlan, resolve
 from tondo.features.sources import Source
 from tondo.features.stream.topics.history import wait_for_history
 from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
@@ -207,6 +207,18 @@ def not_online(platform: Platform, plan: ServicePlan) -> list[str]:
     with suppress(Unavailable):
         return [name for name, version in views.items() if not store.versions(version)]
     return []
+
+
+def old_data_in(platform: Platform, service: str) -> list[str]:
+    """Remarks on the online views of a service whose data is too old for their windows."""
+    library, store, remarks = platform.library(), platform.online(), list[str]()
+    with suppress(NotFound, Unavailable):  # a model may outlive its service; the store may be down
+        views = {view_id(each.view): each.view for each in resolve(library, service).views}
+        for name, view in views.items():
+            if versions := store.versions(name):
+                lake, now = platform.lake(), platform.clock.now()
+                remarks += old_data_remarks(library, view, lake, versions[0].cut, now)
+    return remarks
 
 
 def land(platform: Platform, library: Library) -> dict[str, int]:

@@ -37,9 +37,12 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
     for row in installation.home()["needed"]:
         if row["kind"] == "Platform":
             raise Unavailable(f"the {row['name']} {row['text']}", row["hint"])
-    changes = installation.apply(project)["changes"]
+    applied = installation.apply(project)
+    changes = applied["changes"]
     if any(change["action"] != "unchanged" for change in changes):
         say(f"tondo apply {project} --yes")
+    for warning in applied["warnings"]:
+        say(f"# {warning}")
     names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _KINDS}
     stale = [*_ingested(installation, project, names["Source"], say)]
     models = [_champion(installation, project, family, say) for family in names["ModelFamily"]]
@@ -51,15 +54,27 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
         sign = ":" if isinstance(spec.reference, int) else "@"
         version = installation.model(f"{spec.family}{sign}{spec.reference}")
         stale += installation.offline_views(version["service"])
+    remarks: list[str] = []
     for view in dict.fromkeys(stale):
         say(f"tondo features materialize {view}")
         for remark in installation.materialize(view).get("remarks", ()):
-            say(remark)
+            say(f"# {remark}")
+            remarks.append(remark)
     for name in names["Deployment"]:
         look = partial(installation.resource, "Deployment", name)
         wait_for(look, STEADY, _STEADY_SECONDS, *_IN_STAGES)
     answers = [installation.example(spec.served_as) for spec in served]
-    return {"project": str(project), "models": models, "deployments": answers}
+    # Data grows old also when there is no step left to do.
+    for remark in (each for answer in answers for each in answer.get("remarks", ())):
+        if remark not in remarks:
+            say(f"# {remark}")
+            remarks.append(remark)
+    return {
+        "project": str(project),
+        "models": models,
+        "deployments": answers,
+        "warnings": [*applied["warnings"], *remarks],
+    }
 
 
 _KINDS = ("Source", "ModelFamily", "Deployment")

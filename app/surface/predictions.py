@@ -34,7 +34,8 @@ def predict(
     installation = here()
     if example:
         shown = installation.example(model)
-        note(shown["predict"])
+        for line in (shown["predict"], *shown.get("remarks", ())):
+            note(line)
         request = shown["request"]
     else:
         request = _parsed(body)

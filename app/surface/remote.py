@@ -50,7 +50,7 @@ class RemoteChange:
     remote: Remote
     wanted: dict[str, Any]
     planned: dict[str, Any]
-    left_out: Sequence[str] = ()
+    file_warnings: Sequence[str] = ()
 
     @property
     def is_empty(self) -> bool:
@@ -62,7 +62,7 @@ class RemoteChange:
         position = self.planned["position"] if planned_at is None else planned_at
         about = {"plannedAt": position, "reason": reason}
         done = self.remote.ask("POST", "/apply", {**self.wanted, **about})
-        return with_warnings(done, self.left_out)
+        return with_warnings(done, self.file_warnings)
 
 
 class Remote(Installation):
@@ -140,9 +140,9 @@ class Remote(Installation):
 
     def change(self, *paths: str | Path) -> RemoteChange:
         """Plans to apply project directories or files."""
-        wanted, left_out = self._load_with_warnings(paths)
-        planned = with_warnings(self.ask("POST", "/plan", wanted), left_out)
-        return RemoteChange(self, wanted, planned, left_out)
+        wanted, file_warnings = self._load_with_warnings(paths)
+        planned = with_warnings(self.ask("POST", "/plan", wanted), file_warnings)
+        return RemoteChange(self, wanted, planned, file_warnings)
 
     def apply(self, *paths: str | Path, reason: str = "") -> Result:
         """Applies definitions and resources from project directories or files."""

@@ -21,13 +21,14 @@ has_notes: ContextVar[bool] = ContextVar("tondo_notes", default=False)
 class Result(dict[str, Any]):
     """One result, with the keys of ``-o json``.
 
-    Its ``remarks`` are also logged as warnings, which Python writes to standard error.
+    Its ``remarks`` and ``warnings`` are also logged, and Python writes them to standard error.
     """
 
     def __init__(self, data: Mapping[str, Any]) -> None:
         super().__init__(data)
-        for remark in () if has_notes.get() else data.get("remarks", ()):
-            _log.warning("%s", remark)
+        if not has_notes.get():
+            for line in (*data.get("remarks", ()), *data.get("warnings", ())):
+                _log.warning("%s", line)
 
     def __repr__(self) -> str:
         return as_yaml(self)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import Tondo
+from tests.unit.conftest import DEPLOYMENT
 from tondo.app.projects.loading import load_paths
 
 VIEW = 'FeatureView("extra", entity=card, source=payments, features={"n": count()})'
@@ -54,6 +55,12 @@ def resource(kind: str, spec: str) -> str:
         ("models/a/b/model.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
         ("models/fraud/model.py", MODEL.format("SECOND"), "ModelFamily/shop.other"),
         ("models/fraud/model.py", "B = [flights_model(family='shop.b')]", "ModelFamily/shop.b"),
+        ("definitions.py.txt", SECOND, "FeatureView/extra"),
+        ("monitor.yaml.txt", MONITOR, "Monitor/extra"),
+        ("monitor.ymal", MONITOR, "Monitor/extra"),
+        ("monitor", MONITOR, "Monitor/extra"),
+        ("deployment.yaml.txt", DEPLOYMENT, "Deployment/fraud"),
+        ("deploy/Monitor.YAML", MONITOR, "Monitor/extra"),
         ("deploy/monitor.yml", MONITOR, "Monitor/extra"),
         ("models/fraud/monitor.yaml", MONITOR, "Monitor/extra"),
     ],
@@ -70,6 +77,8 @@ def test_scripts_are_neither_run_nor_reported(shop: Path) -> None:
     """Nor are tests, environments, other projects and other tools' YAML."""
     add(shop, "cleanup.py", "import tondo, pathlib\npathlib.Path(__file__).unlink()")
     add(shop, "draw.py", "from graphviz import Source\nSource('digraph {}')")
+    add(shop, "README.md", MONITOR)
+    add(shop, "deployment.yaml~", DEPLOYMENT)
     add(shop, "broken.py", "print 'old'")
     add(shop, "ci/build.yaml", "apiVersion: v1\nkind: Pod")
     for name in ("test_views.py", "env/lib/x.py", "other/x.py"):

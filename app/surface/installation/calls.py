@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from tondo.features.definitions import FeatureView
 
 
-def with_warnings(plan: Mapping[str, Any], warnings: Sequence[str]) -> Result:
+def with_warnings(plan: Mapping[str, Any], warnings: Sequence[str]) -> dict[str, Any]:
     """A plan, or its outcome, with the warnings that only the client knows."""
-    return Result({**plan, "warnings": [*plan.get("warnings", ()), *warnings]})
+    return {**plan, "warnings": [*plan.get("warnings", ()), *warnings]}
 
 
 class Calls(ABC):
@@ -90,7 +90,7 @@ class Calls(ABC):
         return self._load_with_warnings(paths)[0]
 
     def _load_with_warnings(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
-        """The same, and warnings about what the files define but is not applied."""
+        """The result of ``_load``, and the warnings that only the files reveal."""
         from tondo.app.control.documents import document_of
         from tondo.app.control.resources import Stored
         from tondo.app.projects.loading import load_paths

@@ -35,12 +35,12 @@ class Resources(Calls):
     def plan(self, *paths: str | Path) -> Result:
         """What applying project directories or files would change."""
         wanted, warnings = self._load_with_warnings(paths)
-        return with_warnings(self._do(operations.resources.plan, wanted=wanted), warnings)
+        return Result(with_warnings(self._do(operations.resources.plan, wanted=wanted), warnings))
 
     def diff(self, *paths: str | Path) -> Result:
         """What applying them would change, field by field."""
         wanted, warnings = self._load_with_warnings(paths)
-        return with_warnings(self._do(operations.resources.diff, wanted=wanted), warnings)
+        return Result(with_warnings(self._do(operations.resources.diff, wanted=wanted), warnings))
 
     def undo(
         self,

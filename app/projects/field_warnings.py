@@ -1,0 +1,66 @@
+"""Warns about fields in YAML files that are valid, but may not do what their author meant."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from tondo.app.control.resources import Resource
+from tondo.app.control.specs import SPECS, readable_spec
+from tondo.app.control.validation import FieldPath, misread_values
+from tondo.app.control.yaml_places import Document, read_documents
+from tondo.app.projects.source_lines import YAML
+
+_EFFECTS_OF_BLANK = {
+    "only_if": "the rule has no condition",
+    "dry_run": "the rule really acts",
+    "rollout": "a new version answers all requests at once",
+}
+_NEEDS: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
+    ("Rule", "alias"): ("then: promote", lambda spec: spec["then"] == "promote"),
+    ("Rule", "timezone"): ("cron", lambda spec: spec["cron"]),
+    ("Schedule", "timezone"): ("cron", lambda spec: spec["cron"]),
+    ("Schedule", "missed"): ("cron", lambda spec: spec["cron"]),
+    ("Schedule", "cool_down"): ("new_data or upstream", lambda s: s["new_data"] or s["upstream"]),
+}
+"""The fields that only have an effect together with another."""
+
+
+def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
+    """A warning for each such field of freshly loaded resources; only their files show them."""
+    by_origin = {(each.origin, each.address): each for each in resources}
+    for file in sorted({origin for origin, _ in by_origin if origin.lower().endswith(YAML)}):
+        if not Path(file).is_file():  # a project's directory can have any name
+            continue
+        for document in read_documents(Path(file).read_text(encoding="utf-8"), file):
+            resource = by_origin.get((file, document.address))
+            for path, problem in _problems(document, resource) if resource else ():
+                field = ".".join(map(str, path))
+                yield f"{document.place('spec', *path)}: {document.address}: {field} {problem}"
+
+
+def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPath, str]]:
+    spec = document.data.get("spec") or {}
+    for path, written, used in misread_values(spec, resource.spec):
+        if written is not None:
+            yield path, f"is {str(written).lower()}, which is read as {used:g}. Write a number."
+        elif used is not None or document.is_blank("spec", *path):
+            effect = _effect_of_blank(resource, path)
+            yield path, f"is blank, so {effect}. Give it a value, or remove the field."
+    for (kind, name), (needed, has_effect) in _NEEDS.items():
+        if kind == resource.kind and not has_effect(resource.spec):
+            is_default = resource.spec[name] == SPECS[kind].model_fields[name].default
+            if not is_default:
+                yield (name,), f"has no effect without {needed}."
+
+
+def _effect_of_blank(resource: Resource, path: FieldPath) -> str:
+    if path[0] in _EFFECTS_OF_BLANK and len(path) == 1:
+        return _EFFECTS_OF_BLANK[str(path[0])]
+    default: Any = readable_spec(resource.kind, resource.spec)
+    for part in path:
+        default = default.get(str(part)) if isinstance(default, dict) else default[part]
+    is_shown = isinstance(default, str | int | float) and default != ""
+    return f"it is {json.dumps(default, ensure_ascii=False)}" if is_shown else "it has no effect"

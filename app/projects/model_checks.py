@@ -1,0 +1,53 @@
+"""Checks that need a model's code, and so run where the project is loaded."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from tondo.app.control.resources import Resource
+from tondo.app.control.unit_warnings import UnitCheck
+from tondo.app.errors import BadInput, DefinitionError
+from tondo.app.projects.source_lines import location_prefix
+from tondo.app.projects.training_settings import read_settings
+from tondo.features.definitions import Source
+
+if TYPE_CHECKING:
+    from tondo.training.canvas import CanvasModel
+
+
+def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
+    """Raises BadInput for settings that the model would refuse when the schedule trains it.
+
+    Returns a warning if there is no ``model`` to check them against.
+    """
+    from tondo.training.parameters import check_parameters
+
+    prefix = f"{location_prefix(schedule, 'spec', 'settings')}{schedule.address}"
+    try:
+        settings = read_settings({name: str(v) for name, v in schedule.spec["settings"].items()})
+        if model is not None:
+            check_parameters(model.with_settings(settings))
+            return []
+    except (BadInput, DefinitionError) as error:
+        raise BadInput(f"{prefix}: spec.settings: {error.what}", error.hint) from None
+    return [
+        f"{prefix}: its settings are only checked when it runs, because the code of "
+        f"{schedule.spec['family']} is not in this project."
+    ]
+
+
+def unit_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) -> Iterator[str]:
+    """The warnings about units in the labels, row conditions and columns of models."""
+    if not models:
+        return
+    check = UnitCheck((), resources)
+    sources = [each.definition for each in resources if each.kind == "Source"]
+    schemas = {each.table: each.schema for each in sources if isinstance(each, Source)}
+    for model in models:
+        address, spine = f"ModelFamily/{model.family}", model.spine
+        expressions = {f"the label {name}".rstrip(): expr for name, expr in spine.labels().items()}
+        expressions |= {} if spine.where is None else {"where": spine.where}
+        schema = spine.table.schema if isinstance(spine.table, Source) else schemas.get(spine.table)
+        yield from check.expression_warnings(address, expressions, schema or {})
+        yield from check.expression_warnings(address, model.columns or {}, {})

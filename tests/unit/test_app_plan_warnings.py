@@ -1,0 +1,99 @@
+"""A plan's warnings are the same from the command line, from Python and on a remote platform."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pyarrow as pa
+import pytest
+
+import tondo as python_api
+from tests.conftest import Tondo
+from tests.loopback import on_port
+from tests.unit.conftest import DEPLOYMENT, times
+from tests.unit.test_app_unapplied import MODEL, MONITOR, add, resource
+from tondo.app.api.application import build_app
+from tondo.app.platform.compose import open_platform
+from tondo.app.projects.loading import load_paths
+from tondo.features import BadInput
+from tondo.training.gallery import ModelVersion
+
+RULE = "\n  given: shop.fraud\n  when: version\n  only_if:\n  dry_run:\n  alias: best"
+SLOW = "CanvasModel(family='shop.slow', service='fraud', split=RandomSplit(by='card'), {})"
+EXPECTED = (
+    "rule.yaml:8:3: Rule/x: only_if is blank, so the rule has no condition",
+    "dry_run is blank, so the rule really acts",
+    "alias has no effect without then: promote",
+    "its Monitor/extra is not applied",
+    "Monitor/x names ModelFamily/nothing",
+    "Deployment/fraud will answer no requests: Deployment/a also serves as shop.fraud",
+    "ModelFamily/shop.slow: the label combines a duration with a number from 'wait'",
+    "ModelFamily/shop.slow: x combines a duration with a number from 'spending:count_3h'",
+)
+
+
+def test_every_caller_gets_every_warning(
+    shop: Path, tondo: Tondo, caplog: pytest.LogCaptureFixture
+) -> None:
+    """From plan, diff and apply, also when nothing changes; Python logs each once."""
+    add(shop, "rule.yaml", resource("Rule", RULE))
+    add(shop, "monitor.yaml.txt", MONITOR)
+    add(shop, "monitor.yaml", resource("Monitor", "{family: nothing}"))
+    add(shop, "Second.YAML", DEPLOYMENT.replace("name: fraud", "name: a"))
+    spine = "spine=Spine('lake.t', label=col('wait') > days(1))"
+    columns = "columns={'x': ref('spending:count_3h') / days(1)}"
+    imports = MODEL.partition("\n")[0] + "\nfrom tondo.features import col, days, ref"
+    add(shop, "models/slow/model.py", f"{imports}\nMODEL = {SLOW.format(f'{spine}, {columns}')}")
+    platform = open_platform()
+    with on_port(build_app(platform)) as port:
+        key = platform.keys().create("me", role="operator")
+        for caller in (python_api.connect(f"http://127.0.0.1:{port}", key), python_api.open()):
+            for method in (caller.plan, caller.diff, caller.apply):
+                caplog.clear()
+                warnings = method(shop)["warnings"]
+                assert [r.getMessage() for r in caplog.records if r.name == "tondo"] == warnings
+                assert [sum(text in w for w in warnings) for text in EXPECTED] == [1] * 8
+                assert len(warnings) == 8
+                assert not any(warning.startswith(".") for warning in warnings)
+    out = tondo("apply", shop, "--yes").out
+    assert all(text in out for text in EXPECTED)
+
+
+@pytest.mark.parametrize("path", ["", "schedule.yaml"])
+@pytest.mark.parametrize(
+    ("settings", "problem"),
+    [("{max_dept: 3}", "max_dept"), ("{rounds: 1.5}", "whole"), ("{rounds: 9, max_depth: 3}", "")],
+)
+def test_a_schedules_settings_are_checked(
+    shop: Path, path: str, settings: str, problem: str
+) -> None:
+    """Against its model, also if only its file is applied."""
+    spec = f"{{family: shop.fraud, cron: '0 3 * * *', settings: {settings}}}"
+    add(shop, "schedule.yaml", resource("Schedule", spec))
+    if not problem:
+        assert load_paths([shop / path])[2] == []
+        return
+    with pytest.raises(BadInput, match=rf"schedule.yaml:5:\d+: Schedule/x: .*{problem}"):
+        load_paths([shop / path])
+
+
+def test_settings_that_cannot_be_checked_get_a_warning(shop: Path) -> None:
+    """The model belongs to another project."""
+    add(shop, "s.yaml", resource("Schedule", "{family: m, new_data: true, settings: {a: 1}}"))
+    (warning,) = load_paths([shop])[2]
+    assert "only checked when it runs" in warning
+
+
+def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo) -> None:
+    """With its example request, which every ``tondo deploy`` asks for."""
+    store = python_api.open()
+    store.ingest("payments", pa.table({"card": ["a"], "amount": [1.0], "paid_at": times([10**15])}))
+    inputs = {"entities": {"card": "str"}, "request": {}}
+    with open_platform().gallery_writer("a test") as gallery:
+        gallery.create(ModelVersion("shop.fraud", "0" * 64, "fraud", inputs=inputs))
+        gallery.move_alias("shop.fraud", "champion", 1, None)
+    assert "remarks" not in store.example("shop.fraud")
+    remarks = store.materialize("spending")["remarks"]
+    assert re.search("days old .* are empty for every card", remarks[0])
+    assert store.example("shop.fraud")["remarks"] == remarks
