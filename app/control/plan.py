@@ -20,7 +20,6 @@ from tondo.app.control.policies import (
     check_experiments,
     check_fallbacks,
     check_rollouts,
-    served_models,
     unstaged,
 )
 from tondo.app.control.resources import Resource, Stored
@@ -190,16 +189,19 @@ def _with_dependencies(resources: Sequence[Resource], hidden: Collection[str]) -
 def _unserved(
     resources: Sequence[Resource], touched: Collection[str], hidden: Collection[str]
 ) -> Iterator[str]:
-    """Warnings for deployments whose model name another one has, if either is in ``touched``."""
-    served = served_models(resources)
-    for deployment in (each for each in resources if each.kind == "Deployment"):
-        model = deployment.spec.get("model") or deployment.spec["family"]
-        pair = served[model].address, deployment.address
-        if pair[0] != pair[1] and any(address in touched for address in pair):
-            first, second = ("a deployment of another project" if a in hidden else a for a in pair)
+    """A warning for each model name that deployments share, if one of them is in ``touched``."""
+    by_model: dict[str, list[str]] = {}
+    for each in sorted((r for r in resources if r.kind == "Deployment"), key=lambda r: r.name):
+        by_model.setdefault(each.spec.get("model") or each.spec["family"], []).append(each.address)
+    for model, addresses in by_model.items():
+        if len(addresses) > 1 and any(address in touched for address in addresses):
+            first, *others = (
+                "a deployment of another project" if a in hidden else a for a in addresses
+            )
+            more = f" and {len(others) - 1:,} more" if others[1:] else ""
             yield (
-                f"{second} will answer no requests: {first} also serves as {model}, and comes "
-                "first by name. Set another spec.model in one of them, or remove it."
+                f"{others[0]}{more} will answer no requests: {first} also serves as {model}, and "
+                "comes first by name. Give each deployment its own spec.model, or keep only one."
             )
 
 

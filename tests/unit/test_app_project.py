@@ -273,5 +273,6 @@ def test_many_unknown_names_are_counted(shop: Path, tondo: Any) -> None:
     many = [text.replace("name: fraud", f"name: d{n}").replace("shop.fraud", "x") for n in range(9)]
     (shop / "deployment.yaml").write_text("---\n".join(many))
     warnings = tondo("plan", shop, "-o", "json").data["warnings"]
+    assert warnings.pop(0).startswith("Deployment/d1 and 7 more will answer no requests")
     assert len(warnings) == 6
     assert warnings[-1] == "4 more resources name others which do not exist"
