@@ -316,8 +316,9 @@ class _Sheet:
         numbers = {i: n for i, n in self._numbers(cells).items() if n}
         if not self._is_first_piece and row >= self._closing and self._exceeds_sums(row, numbers):
             return True
-        if not (sums := self._sums(row, cells)):
-            return False
+        sums = self._sums(row, cells)
+        if all(numbers[column] == 1 and self._has_flags(column) for column in sums):
+            return False  # a flag often equals the sum of the flags above it
         above = self.cells(row - 1) if row else []
         names_group = any(cell and label != cell and cell in label.split() for cell in above)
         if names_group or _ONLY_LABEL.search(label):
@@ -339,6 +340,10 @@ class _Sheet:
             if are_all and size > largest and (len(sums) > 1 or row >= self._closing):
                 return True
         return False
+
+    def _has_flags(self, column: int) -> bool:
+        """Whether a column has no numbers other than 0 and 1."""
+        return bool(np.isin(np.diff(self._running_sums(column)), (0, 1)).all())
 
     def _exceeds_sums(self, row: int, numbers: Mapping[int, float]) -> bool:
         """Whether a row may have the sums of a large file, whose earlier pieces are gone."""
