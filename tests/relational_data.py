@@ -296,6 +296,43 @@ def total_in_parent(case: Case) -> None:
     return case.leaks.append("lifetime")
 
 
+def activity_in_parent(case: Case) -> None:
+    """The customer's row has the number, the total weight and the last day of all their orders."""
+    customers = case.tables.get("customer", pd.DataFrame())
+    if not {"@customer", "placed_at"} <= set(case.main) or "#customer" not in customers:
+        return total_in_parent(case)
+    orders = case.main.groupby("@customer")
+    idle = (case.main.placed_at.max() - orders.placed_at.max()).dt.days
+    for name, totals in {
+        "volume": orders.size(),
+        "load": orders.weight.sum(),
+        "idle": idle,
+    }.items():
+        customers[name] = customers["#customer"].map(totals).round(2)
+        case.leaks.append(name)
+    return None
+
+
+def daily_totals(case: Case) -> None:
+    """The sum of the labels of each customer's day, stamped with the midnight before."""
+    if not {"@customer", "placed_at"} <= set(case.main):
+        return restated(case)
+    days = case.main.assign(day=case.main.placed_at.dt.floor("D")).groupby(["@customer", "day"])
+    case.tables["tally"] = days.target.sum().rename("takings").reset_index()
+    return None
+
+
+def state_afterwards(case: Case) -> None:
+    """The customer's running total of the labels after each order, with the order's time."""
+    main = case.main
+    if not {"#order", "@customer", "placed_at"} <= set(main):
+        return combined(case)
+    points = main.target.astype(float).groupby(main["@customer"]).cumsum().round(2)
+    columns = {"@order": main["#order"], "noted_at": main.placed_at, "points": points}
+    case.tables["standing"] = pd.DataFrame(columns)
+    return case.leaks.append("points")
+
+
 Step = Callable[[Case], None]
 SHAPES: tuple[Step, ...] = (
     parent, partial_parent, two_links, grandparent, events, lines, lines_of_products,
@@ -303,6 +340,7 @@ SHAPES: tuple[Step, ...] = (
 )  # fmt: skip
 LEAKS: tuple[Step | None, ...] = (
     None, combined, total_in_parent, None, consequence_table, filled_in_afterwards, restated,
+    activity_in_parent, daily_totals, None, state_afterwards,
 )  # fmt: skip
 
 

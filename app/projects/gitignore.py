@@ -9,6 +9,7 @@ _DATA = """\
 # Your data, which can be large or confidential. `ray job submit` skips it too, unless you set
 # RAY_RUNTIME_ENV_IGNORE_GITIGNORE=1.
 /data/
+/raw/
 
 """
 _STATE = """\

@@ -32,8 +32,9 @@ def init(
     ] = None,
     predict: Annotated[str, typer.Option(metavar="COLUMN", help="What to predict.")] = "",
     time: Annotated[
-        str, typer.Option(metavar="COLUMN", help="When the event of a row happens.")
-    ] = "",
+        list[str] | None,
+        typer.Option(metavar="COLUMN", help="When the event of a row happens, or none."),
+    ] = None,
     ahead: Annotated[
         str, typer.Option(metavar="DURATION", help="Forecast this far ahead, like 7d.")
     ] = "",
@@ -71,7 +72,7 @@ def init(
                 predict,
                 format=Format(**written),
                 ahead=read_duration(ahead) if ahead else 0,
-                time=time,
+                time=time or (),
                 key=key or (),
                 link=link or (),
                 keep=keep or (),

@@ -17,7 +17,9 @@ UNITS = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 ORDERS = ("day-first", "month-first", "year-first")
 SERIAL = "serial"
 """Dates as spreadsheets store them: the number of days since 30 December 1899."""
-DATES = (*ORDERS, SERIAL)
+MONTHS = "months"
+"""Months with their year, such as Nov-25 or 202511. Each is read as its first day."""
+DATES = (*ORDERS, SERIAL, MONTHS)
 DECIMALS = (".", ",")
 BY_COLUMN = {
     "units": '{"amount": "$"}',
@@ -32,9 +34,10 @@ class Format:
     """Format options for data; None means that an option is not set.
 
     ``times`` is the time zone of times without one, such as Europe/Berlin, or the unit of numeric
-    times. ``dates`` is the order of the parts of dates such as 01/02/25, or ``serial`` for a
-    spreadsheet's day numbers. ``decimal`` is the decimal sign of numbers in text, ``encoding`` the
-    encoding of a text file, and ``sheet`` the sheet of a workbook.
+    times. ``dates`` is the order of the parts of dates such as 01/02/25 or 250201, ``serial``
+    for a spreadsheet's day numbers, or ``months`` for Nov-25 and 202511. ``decimal`` is the decimal
+    sign of numbers in text, ``encoding`` the encoding of a text file, and ``sheet`` the sheet of a
+    workbook.
 
     The other options are by column. ``units`` has the sign that is written beside numbers, such as
     ``$`` or ``%``. ``read_as`` has texts that stand for another text, or for None. ``optional``

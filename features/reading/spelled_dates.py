@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import re
 
+from tondo.features.reading.format import MONTHS
+
 PIVOT = 50
 """Years of two digits are 20xx below this number, and 19xx from it on."""
 _MONTH_NAMES = (
@@ -47,6 +49,7 @@ _WITH_NAMES = tuple(
 )
 _NUMERIC = re.compile(rf"(\d{{1,4}})([-/.])(\d{{1,2}})\2(\d{{4}}|\d{{1,2}}){_REST}")
 _MONTH_ONLY = re.compile(r"((?:19|20)\d\d)-(\d\d)")
+_MONTH_AND_SHORT_YEAR = re.compile(rf"{_MONTH}[-/ ']+(?P<year>\d\d)")
 _CLOCK_CHANGES = tuple(
     (re.compile(form), plain)
     for form, plain in (
@@ -74,13 +77,31 @@ def respelled(text: str, order: str | None) -> tuple[str, bool]:
             return f"{_year(first)}/{middle}/{last}{_clock(rest)}", True
         if order in ("day-first", "month-first") and len(last) == 2:
             return f"{first}/{middle}/{_year(last)}{_clock(rest)}", True
-    for form in _WITH_NAMES:
+    # Without the option, Nov-25 could also be a day.
+    for form in (*_WITH_NAMES, _MONTH_AND_SHORT_YEAR) if order == MONTHS else _WITH_NAMES:
         if (match := form.fullmatch(plain)) and match["month"] in _MONTHS:
             parts = match.groupdict()
             year = parts["year"].lstrip("'")
             date = f"{_year(year)}/{_MONTHS[parts['month']]}/{parts.get('day', 1)}"
             return f"{date}{_clock(parts.get('rest'))}", len(year) == 2
     return text, False
+
+
+def date_of_digits(number: int, order: str) -> str:
+    """A number such as 950324, 24031995 or 202511 as 1995-03-24; not always a valid date.
+
+    ``order`` is the order of its parts, or ``months``.
+    """
+    digits = f"{number:06}" if number < 10**6 else f"{number:08}"
+    if order == MONTHS:
+        return f"{digits[:4]}-{digits[4:]}-01" if digits[:2] in ("19", "20") else digits
+    if order == "year-first":
+        year, month, day = digits[:-4], digits[-4:-2], digits[-2:]
+    else:
+        day, month, year = digits[:2], digits[2:4], digits[4:]
+        day, month = (month, day) if order == "month-first" else (day, month)
+    year = _year(year)
+    return f"{year}-{month}-{day}" if year[:2] in ("19", "20") else digits
 
 
 def is_month(word: str) -> bool:

@@ -18,9 +18,9 @@ import pyarrow.compute as pc
 from tondo.features.dtypes import SCALARS, as_dtype
 from tondo.features.reading.cells import replaced
 from tondo.features.reading.column import Column
-from tondo.features.reading.format import SERIAL, UNITS
+from tondo.features.reading.format import MONTHS, ORDERS, SERIAL, UNITS
 from tondo.features.reading.numbers import HINTS, strict_cast, tidy
-from tondo.features.reading.spelled_dates import PIVOT, respelled
+from tondo.features.reading.spelled_dates import PIVOT, date_of_digits, respelled
 from tondo.features.reading.stamps import local_times_of_stamps
 
 Parts = dict[str, pa.Array]
@@ -89,6 +89,8 @@ def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
             bad = pc.index(written.is_valid(), True).as_py()
             raise column.unclear(bad, f"{numbers[bad].as_py()} has no time zone", _ZONE_HINT)
         return times_of_local(column, written)
+    if unit is None and column.format.dates in (*ORDERS, MONTHS) and _are_short(present):
+        return _of_digits(column, numbers, column.format.dates)
     if unit is None:
         first = _unit_of(present[:1])
         other = next(n for n in present if first is None or _unit_of(np.array([n])) != first)
@@ -106,6 +108,26 @@ def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
     else:
         micros = filled * factor if factor else np.floor_divide(filled, 1_000)
     return pa.array(micros, mask=numbers.is_null().to_numpy(zero_copy_only=False)).cast(UTC)
+
+
+def _are_short(numbers: npt.NDArray[Any]) -> bool:
+    """Whether all numbers are whole, and too small to count from 1970."""
+    return bool(((numbers >= 0) & (numbers < _EARLIEST) & (numbers % 1 == 0)).all())
+
+
+def _of_digits(column: Column, numbers: pa.Array, order: str) -> pa.Array:
+    """Converts dates without separators, such as 950324."""
+    distinct = numbers.cast(pa.int64()).dictionary_encode()
+    dates = [date_of_digits(number, order) for number in distinct.dictionary.to_pylist()]
+    texts = pa.array(dates, pa.string()).take(distinct.indices)
+    if (local := strict_cast(texts, LOCAL)) is None:
+        bad = column.first_bad(texts, lambda some: pc.cast(some, LOCAL))
+        hint = f"Check --dates {order}, or write times like 2025-01-31."
+        raise column.bad_value(bad, numbers[bad].as_py(), "is not a date", hint)
+    if order != MONTHS:
+        what = f"years of two digits, which were read as {1900 + PIVOT} to {1999 + PIVOT},"
+        column.remarks.add(f"column {column.name!r} has {what}", pc.less(numbers, 10**6).true_count)
+    return times_of_local(column, local)
 
 
 def _of_serials(column: Column, numbers: pa.Array) -> pa.Array:

@@ -9,6 +9,7 @@ import pytest
 
 import tondo
 from tests.relational_data import SHAPES, make_case
+from tests.unit.test_app_draft_prepare_script import check_prepare_script
 from tondo.app.projects.draft.project import draft_project
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
@@ -31,6 +32,8 @@ def check_case(seed: int, folder: Path) -> None:
     numbered = {name for name in case.ids if f'"{name}": str' not in definitions}
     assert not as_numbers & numbered, report
     assert not [name for name in as_numbers if name.startswith(tuple(case.leaks))], report
+    assert not re.search(r"Left out: \S*(tenure|rating|size|income|margin), .* computed", report)
+    check_prepare_script(project)
     store = tondo.open()
     store.apply(project)
     for file in (project / "data").iterdir():

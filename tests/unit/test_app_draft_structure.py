@@ -455,24 +455,6 @@ def test_strong_honest_columns_stay(draft: Drafter, random: np.random.Generator,
     assert "Left out" not in draft({"cases": {"a": a, "b": b, "y": label}}).said
 
 
-@pytest.mark.parametrize("dates", [["Mar-24", "Apr-24", "May-24"], [970311, 971130, 980102]])
-def test_times_that_cannot_be_read_are_questioned_and_not_added_up(
-    draft: Drafter, random: np.random.Generator, dates: list[Any]
-) -> None:
-    """Their table gets the warning that all its rows count, even if they belong to one row."""
-    name = "period" if isinstance(dates[0], str) else "date"
-    fees = {
-        "loan_id": random.integers(0, ROWS, 3 * ROWS),
-        name: random.choice(dates, 3 * ROWS),
-        "fee": random.uniform(1, 9, 3 * ROWS),
-    }
-    drafted = draft({"loans": loans(random, loan_id=np.arange(ROWS)), "fees": fees})
-    assert "fees has no time, so all its rows count" in drafted.said
-    assert f"is fees.{name} a time?" in drafted.said
-    assert drafted.reads("fee_sum")
-    assert f'"{name}_' not in drafted.definitions
-
-
 def test_a_shared_column_completes_a_key(draft: Drafter, random: np.random.Generator) -> None:
     """The readers of two libraries have the same numbers, and are not added up."""
     cards = {

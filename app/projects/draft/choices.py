@@ -7,12 +7,12 @@ from dataclasses import dataclass, field, replace
 
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.effects import require_kept, require_key, require_links
-from tondo.app.projects.draft.event_times import event_time
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
 from tondo.app.projects.draft.ids import is_category, is_named_id
-from tondo.app.projects.draft.inputs import drop_determining, usable_columns
+from tondo.app.projects.draft.inputs import drop_determining, usable_columns, without_totals
 from tondo.app.projects.draft.key_names import names_a_person, says_id
 from tondo.app.projects.draft.leaks import Evidence
+from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.links import find_links, with_key_types
 from tondo.app.projects.draft.measures import count_groups, is_number, is_unique, key_codes
 from tondo.app.projects.draft.outcomes import Outcome, outcome_of
@@ -22,6 +22,7 @@ from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.series import series_key
 from tondo.app.projects.draft.splitting import Subject, find_subject, row_identity
 from tondo.app.projects.draft.tables import SERIES, Table
+from tondo.app.projects.draft.time_option import TimeChoice
 from tondo.app.projects.draft.unused import link_notes, unused_tables
 from tondo.app.projects.draft.views import Facts, History, usual_window
 
@@ -74,12 +75,15 @@ class Choices:
 
 
 def choose(
-    tables: Sequence[Table], predicted: ColumnName, ahead: int, time: str, guidance: Guidance
+    tables: Sequence[Table],
+    predicted: ColumnName,
+    ahead: int,
+    times: TimeChoice,
+    guidance: Guidance,
 ) -> Choices:
     """Decides from the data and the user's guidance.
 
-    ``time`` overrides the event time of the predicted column's table. Raises BadInput, with the
-    option that decides, if the data does not.
+    Raises BadInput, with the option that decides, if the data does not.
     """
     name, label = predicted
     links = find_links(tables, predicted, guidance)
@@ -90,7 +94,9 @@ def choose(
         routes.changes.setdefault(table, []).insert(0, change)
     main = routes.tables[name]
     outcome = outcome_of(main.columns[label])
-    time = time or event_time(main)
+    time = times.column
+    if not time:
+        times.require_certain(main, is_main=True)
     if ahead and not time:
         raise BadInput(
             f"{name} has no time, so nothing can be predicted ahead", "Leave out --ahead."
@@ -116,7 +122,10 @@ def choose(
         subject = find_subject(main, outcome, candidates, ids, guidance.key)
         ids |= set(subject.key if subject else ())
     columns = usable_columns(main, others, time, ids, screening, has_same_row=not ahead)
-    related = Related(main, time, routes, screening)
+    totals = LifetimeTotals(main, time, outcome, routes)
+    if not ahead:
+        columns = without_totals(main, columns, ids, routes, totals, screening)
+    related = Related(main, times, routes, screening, totals)
     facts = related.facts
     if ahead:
         own = [series]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 import pyarrow as pa
@@ -20,6 +21,7 @@ from tondo.app.projects.draft.time_columns import (
     numbers_as_times,
     odd_numbers,
 )
+from tondo.app.projects.draft.unread_times import UnreadTime, read_short_times, short_time_texts
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import replaced
 from tondo.features.reading.column import Column
@@ -33,11 +35,15 @@ IsNamed = Callable[[RawColumn], bool]
 
 @dataclass(frozen=True, slots=True)
 class TableTypes:
-    """The findings by column, the format that they need, and notes for the user."""
+    """The findings by column, the format that they need, and notes for the user.
+
+    ``unread_times`` are the columns that may be times, but are not read as such.
+    """
 
     findings: dict[str, Finding]
     format: Format
     notes: list[str]
+    unread_times: list[UnreadTime]
 
 
 def table_types(
@@ -52,13 +58,25 @@ def table_types(
         format = replace(format, dates=order)
         notes += [note] if note else []
     findings: dict[str, Finding] = {}
-    doubts = []
+    unread, doubts = [], []
+    short = {
+        raw.name: texts
+        for raw in columns
+        if not is_outcome(raw)
+        and (texts := short_time_texts(raw, is_required=is_time(raw))) is not None
+    }
     for raw in columns:
-        finding = _finding(raw, format, values.get(raw.name), is_time(raw), is_outcome(raw))
+        # For short times, the other readings are tried below.
+        is_required = is_time(raw) and raw.name not in short
+        finding = _finding(raw, format, values.get(raw.name), is_required, is_outcome(raw))
         if finding.dtype in ("int", "float") and not is_outcome(raw):
-            times = _as_times(raw, format, finding, is_required=is_time(raw))
+            times = _as_times(raw, format, finding, is_required=is_required)
+            if times is None and is_time(raw):
+                with suppress(BadInput):
+                    times = _as_times(raw, format, finding, is_required=True)
             if times is not None and times.dtype is None:
                 doubts += times.notes
+                unread.append(UnreadTime(raw.name, f"{raw.files[0].name}: {times.why}"))
             elif times is not None:
                 finding = replace(
                     times,
@@ -69,14 +87,26 @@ def table_types(
             decimal = "," if raw.decimal == "," else format.decimal
             format = replace(format, dates=SERIAL, decimal=decimal)
         findings[raw.name] = finding
-        notes += finding.notes
+    for raw in columns:
+        if raw.name in short and findings[raw.name].dtype != "time":
+            has_times = any(each.dtype == "time" for each in findings.values())
+            is_fixed = has_times and format.dates is not None
+            reading = read_short_times(
+                raw, _context(raw, format), short[raw.name], is_fixed=is_fixed
+            )
+            if not isinstance(reading, UnreadTime):
+                format, findings[raw.name] = replace(format, dates=reading[0]), reading[1]
+            elif is_time(raw):
+                raise BadInput(reading.problem, reading.remedy)
+            else:
+                unread.insert(0, reading)
+                notes.append(f"Check: {reading.problem}. {reading.remedy}")
+        elif (error := findings[raw.name].error) is not None:
+            unread.insert(0, UnreadTime(raw.name, error.what, error.hint))
+        notes += findings[raw.name].notes
     if not any(finding.dtype == "time" for finding in findings.values()):
-        # Without its time, the model would be tested on random rows instead of the newest.
-        for finding in findings.values() if any(map(is_outcome, columns)) else ():
-            if finding.error is not None:
-                raise finding.error
         notes += doubts
-    return TableTypes(findings, format, notes)
+    return TableTypes(findings, format, notes, unread)
 
 
 def _context(raw: RawColumn, format: Format) -> Column:

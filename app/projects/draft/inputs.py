@@ -10,8 +10,10 @@ import pyarrow as pa
 from tondo.app.projects.draft.event_times import later_share
 from tondo.app.projects.draft.ids import is_row_id
 from tondo.app.projects.draft.leaks import GroupOutcomes, comes_with
+from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.measures import is_unique, numbers, take
 from tondo.app.projects.draft.related import Related
+from tondo.app.projects.draft.routes import Routes
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.app.projects.draft.views import Facts
@@ -54,6 +56,26 @@ def usable_columns(
                 screening.note(screening.evidence.warning(take(column, screening.evidence.rows)))
         usable.append(name)
     return usable
+
+
+def without_totals(
+    table: Table,
+    names: Sequence[str],
+    ids: Collection[str],
+    routes: Routes,
+    totals: LifetimeTotals,
+    screening: Screening,
+) -> list[str]:
+    """The columns without lifetime totals, such as those that an export has joined to each row."""
+    repeated = [(name,) for name in table.columns if name in ids and not is_unique(table, [name])]
+    linked = [join.columns for joins in routes.joins.values() for join in joins]
+    keys = dict.fromkeys([*repeated[:_MOST_GROUPINGS], *linked])
+
+    def is_total(name: str) -> bool:
+        why = next(filter(None, (totals.reason(key, table.columns[name]) for key in keys)), "")
+        return bool(why) and screening.suspect(table.name, name, why)
+
+    return [name for name in names if name in ids or not is_total(name)]
 
 
 def _leak(

@@ -26,6 +26,7 @@ from tondo.app.projects.draft.key_names import (
 )
 from tondo.app.projects.draft.measures import count_groups, key_codes, matching_rows, take
 from tondo.app.projects.draft.other_rows import has_other_rows
+from tondo.app.projects.draft.steps import Cast
 from tondo.app.projects.draft.tables import Column, Table
 
 _SOME, _MOST, _NEARLY_ALL = 0.05, 0.5, 0.9
@@ -214,7 +215,7 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
     ]
     named = {source for source, _ in guidance.links}
     _link_by_names([key for key in candidates if key.name not in named], links)
-    _link_by_values(candidates, links)
+    _link_by_values(candidates, links, predicted)
     false = [k for k in links.certain if k not in links.named and _is_contradicted(k, links, keys)]
     links.certain = [link for link in links.certain if link not in false]
     for link in links.possible:
@@ -351,7 +352,7 @@ def _mismatch(source: _Key, target: _Key) -> str:
     )
 
 
-def _link_by_values(keys: Sequence[_Key], links: Links) -> None:
+def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -> None:
     """Links columns whose names say nothing, such as ``buyer`` and ``people.id``."""
     referring = {link.source for link in links.certain}
     targets = [key for key in keys if key.is_primary and key.name not in referring]
@@ -375,7 +376,7 @@ def _link_by_values(keys: Sequence[_Key], links: Links) -> None:
             if source.column.name != target.column.name or link.tables in connected:
                 continue
             is_same = len(source.values) == len(target.values) >= _MANY_VALUES and share == 1
-            if is_same and not source.is_row_number:
+            if is_same and not source.is_row_number and _is_one_table(source, target, predicted):
                 links.certain.append(link)  # one table in two files
             else:
                 possible.append((share - 1, link))
@@ -384,6 +385,24 @@ def _link_by_values(keys: Sequence[_Key], links: Links) -> None:
             is_likely = covered >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
             possible.append((source.is_named + covered, replace(link, is_likely=is_likely)))
     links.possible += [link for _, link in sorted(possible, key=lambda pair: -pair[0])]
+
+
+def _is_one_table(a: _Key, b: _Key, predicted: ColumnName) -> bool:
+    """Whether more than their length shows that two tables with the same ids have the same rows."""
+    if stem(a.column.name) or a.column.dtype != "int" or b.column.dtype != "int":
+        return True
+    ends = pc.min_max(a.values).as_py()
+    if ends["min"] > 1 or ends["max"] - ends["min"] >= len(a.values):  # not just 1 to n
+        return True
+    for key in (a, b):  # a file of labels must belong to some other table
+        if key.table.name == predicted[0] and len(key.table.columns) == 2:
+            return True
+    rows = matching_rows([a.column], [b.column])
+    for name in (set(a.table.columns) & set(b.table.columns)) - {a.column.name}:
+        ours, theirs = a.table.columns[name], take(b.table.columns[name], rows)
+        if ours.distinct >= _ENOUGH_VALUES and not is_row_id(ours) and ours.values == theirs.values:
+            return True
+    return False
 
 
 def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Key]) -> bool:
@@ -455,10 +474,9 @@ def with_key_types(
         text = columns[name].values.cast(pa.string())
         columns[name] = replace(columns[name], dtype="str", values=text)
         changes[name[0]] = f"has {name[1]} as text, like the column that it is linked with"
-    typed = [
-        replace(
-            table, columns={n: columns.get((table.name, n), c) for n, c in table.columns.items()}
-        )
-        for table in tables
-    ]
+    typed = []
+    for table in tables:
+        new = {n: columns.get((table.name, n), c) for n, c in table.columns.items()}
+        casts = [Cast(n, c.dtype) for n, c in new.items() if c.dtype != table.columns[n].dtype]
+        typed.append(replace(table, columns=new, steps=(*table.steps, *casts)))
     return typed, changes

@@ -23,7 +23,9 @@ from tondo.app.projects.draft.measures import (
     numbers,
     take,
 )
+from tondo.app.projects.draft.prepare_functions import add_period_end
 from tondo.app.projects.draft.source_text import word
+from tondo.app.projects.draft.steps import AddPeriodEnd, AddUp, DropLater, LookUp, Pairs
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.reading.format import Format
 from tondo.training.package.arrays import Floats
@@ -38,6 +40,11 @@ class Join:
 
     columns: tuple[str, ...]
     other_columns: tuple[str, ...]
+
+    @property
+    def pairs(self) -> Pairs:
+        """Each column with its counterpart."""
+        return tuple(zip(self.columns, self.other_columns, strict=True))
 
 
 def columns_of(table: Table, names: Sequence[str]) -> list[Column]:
@@ -55,7 +62,26 @@ def with_lookups(table: Table, other: Table, join: Join, names: Mapping[str, str
     """The table with columns of the one matching row of another; ``names`` maps new to old."""
     rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
     added = {new: replace(take(other.columns[old], rows), name=new) for new, old in names.items()}
-    return replace(table, columns={**table.columns, **added})
+    step = LookUp(other.steps, join.pairs, tuple(names.items()))
+    return replace(table, columns={**table.columns, **added}, steps=(*table.steps, step))
+
+
+def with_period_end(table: Table, name: str, start: str, period: str, zone: str) -> Table:
+    """The table with the end of the day, week, month or year that begins at the time ``start``."""
+    rows = add_period_end(pa.table({start: table.columns[start].values}), name, start, period, zone)
+    ends = Column(name, "time", rows[name].combine_chunks())
+    step = AddPeriodEnd(name, start, period, zone)
+    return replace(table, columns={**table.columns, name: ends}, steps=(*table.steps, step))
+
+
+def without_later_rows(table: Table, time: str, other: Table, other_time: str, join: Join) -> Table:
+    """The rows that are not later than their one matching row of another table."""
+    rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
+    limits = numbers(take(other.columns[other_time], rows))
+    kept = np.flatnonzero(numbers(table.columns[time]) <= limits)
+    columns = {name: take(column, kept) for name, column in table.columns.items()}
+    step = DropLater(other.steps, join.pairs, time, other_time)
+    return replace(table, columns=columns, steps=(*table.steps, step))
 
 
 def counted_values(column: Column) -> list[str]:
@@ -70,36 +96,34 @@ def summarised(name: str, table: Table) -> str:
     return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")
 
 
-def summary(
-    table: Table, keys: Sequence[str], names: Sequence[str], is_counted: Mask | None = None
-) -> Table:
+def summary(table: Table, keys: Sequence[str], names: Sequence[str]) -> Table:
     """A table with one row for each key: the number of its rows, and totals of some columns."""
     codes = key_codes(table, keys)
     size = count_groups(codes)
-    if is_counted is not None:
-        codes = np.where(is_counted, codes, -1)
     has_key = codes >= 0
     groups, first_rows = np.unique(codes[has_key], return_index=True)
     first_rows = np.flatnonzero(has_key)[first_rows]
     columns = {name: take(table.columns[name], first_rows) for name in keys}
+    totals: dict[str, tuple[str, ...]] = {}
 
     def total(weights: Floats | Mask) -> pa.Array:
         return pa.array(np.bincount(codes[has_key], weights[has_key].astype(float), size)[groups])
 
-    def add(name: str, values: pa.Array) -> None:
+    def add(name: str, values: pa.Array, *recipe: str) -> None:
         name = unused_name(word(name).casefold(), columns)
+        totals[name] = recipe
         columns[name] = Column(name, "int" if values.type == pa.int64() else "float", values)
 
-    add("count", total(has_key).cast(pa.int64()))
+    add("count", total(has_key).cast(pa.int64()), "count")
     for column in columns_of(table, names):
         if is_number(column) or column.dtype == "bool":
             values = numbers(column)
-            add(f"{column.name}_sum", total(np.nan_to_num(values)))
-            add(
-                f"{column.name}_mean",
-                pa.array(group_means(codes, values)[groups], from_pandas=True),
-            )
+            add(f"{column.name}_sum", total(np.nan_to_num(values)), "sum", column.name)
+            means = pa.array(group_means(codes, values)[groups], from_pandas=True)
+            add(f"{column.name}_mean", means, "mean", column.name)
         for value in counted_values(column):
             matches = np.asarray(pc.equal(column.values, value).fill_null(False))
-            add(f"{column.name}_{value}_count", total(matches).cast(pa.int64()))
-    return Table(f"{table.name}_summary", table.path, columns, {}, Format())
+            counts = total(matches).cast(pa.int64())
+            add(f"{column.name}_{value}_count", counts, "count", column.name, value)
+    steps = (*table.steps, AddUp(tuple(keys), tuple(totals.items())))
+    return Table(f"{table.name}_summary", table.path, columns, {}, Format(), steps=steps)

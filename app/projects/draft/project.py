@@ -15,8 +15,10 @@ from tondo.app.projects.draft.column_names import find_column
 from tondo.app.projects.draft.future_times import future_notes
 from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
 from tondo.app.projects.draft.outcomes import Outcome
+from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
 from tondo.app.projects.draft.source_text import word
 from tondo.app.projects.draft.tables import Table, read_tables
+from tondo.app.projects.draft.time_option import named_columns, read_time_options
 from tondo.app.projects.draft.writing import files
 from tondo.app.projects.gitignore import write_gitignore
 from tondo.features.reading.format import Format
@@ -36,7 +38,7 @@ def draft_project(
     *,
     format: Format,
     ahead: int = 0,
-    time: str = "",
+    time: str | Sequence[str] = (),
     key: str | Sequence[str] = (),
     link: str | Sequence[str] = (),
     keep: str | Sequence[str] = (),
@@ -44,18 +46,23 @@ def draft_project(
 ) -> list[str]:
     """Writes the project with a copy of the data, and returns what was decided.
 
+    ``time`` names the event time, or says with ``none`` or ``TABLE=none`` that there is none.
     ``key`` names the columns that say who or what a row is about. Each ``link`` names two columns
     with the same keys, as in ``orders.buyer=people.id``. ``keep`` names columns or tables that look
     like leaks but are known in advance. Raises BadInput or NotFound, and then writes nothing.
     """
-    tables = read_tables(data, format, time, predict)
+    times = [text for text in _several(time) if text]
+    tables = read_tables(data, format, named_columns(times), predict)
     main, label = find_column(tables, predict or _asked(tables, ask), "--predict")
     predicted = main.name, label.name
     guidance = read_guidance(
         tables, predicted, key=_several(key), link=_several(link), keep=_several(keep), ask=ask
     )
-    choices = choose(tables, predicted, ahead, _time_column(main, time), guidance)
+    choices = choose(tables, predicted, ahead, read_time_options(times, tables, main), guidance)
     texts = files(name, choices, question(choices.outcome))
+    prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
+    script = PrepareFile(prepared, tables)
+    texts |= script.files if prepared else {}
     for path, text in texts.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
         (folder / path).write_text(text, "utf-8")
@@ -67,6 +74,9 @@ def draft_project(
             pq.write_table(pa.table(columns), folder / "data" / f"{table.name}.parquet")
         else:
             table.copy_to(folder / "data")
+    for table in script.inputs:
+        (folder / RAW).mkdir(exist_ok=True)
+        table.copy_to(folder / RAW)
     return [*_decided(choices), *_unread(tables), *future_notes(choices.sources().values())]
 
 
@@ -85,20 +95,6 @@ def _asked(tables: Sequence[Table], ask: Ask) -> str:
     raise BadInput(
         "it is not clear what to predict", f"Add --predict COLUMN: {', '.join(columns[:20])}."
     )
-
-
-def _time_column(table: Table, spelling: str) -> str:
-    """The column that ``--time`` names, if any. Raises BadInput unless it has times."""
-    if not spelling:
-        return ""
-    column = find_column([table], spelling, "--time")[1]
-    if column.dtype != "time":
-        times = [name for name, each in table.columns.items() if each.dtype == "time"]
-        raise BadInput(
-            f"{column.name} cannot be the time of a row, because its type is {column.dtype}",
-            f"Write --time {' or '.join(times)}." if times else "Leave out --time.",
-        )
-    return column.name
 
 
 def question(outcome: Outcome) -> str:
@@ -125,10 +121,9 @@ def _decided(choices: Choices) -> Iterator[str]:
         keys = " and ".join(facts.columns)
         yield f"The platform knows {known} of each {keys} from {facts.table.name}{when}."
     for name, changes in choices.prepared.items():
-        yield (
-            f"Prepared: data/{name}.parquet {', and '.join(changes)}. Data that you load later "
-            "needs the same columns."
-        )
+        yield f"Prepared: data/{name}.parquet {', and '.join(changes)}."
+    if choices.prepared:
+        yield f"To prepare later data, put it into {RAW}/ and run: python prepare.py"
     for name, why in choices.left_out.items():
         yield f"Left out: {name}, because {why}."
     for name, why in choices.unused.items():

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
-import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.projects.draft.event_times import (
@@ -22,6 +21,7 @@ from tondo.app.projects.draft.event_times import (
 from tondo.app.projects.draft.ids import is_category
 from tondo.app.projects.draft.key_names import stem, table_stems
 from tondo.app.projects.draft.leaks import GroupOutcomes
+from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.measures import (
     Ints,
     Mask,
@@ -43,17 +43,20 @@ from tondo.app.projects.draft.preparing import (
     summarised,
     summary,
     unused_name,
+    with_period_end,
+    without_later_rows,
 )
 from tondo.app.projects.draft.routes import TOO_LARGE, Routes, time_of_events
 from tondo.app.projects.draft.screening import Screening
+from tondo.app.projects.draft.snapshots import changes_with_outcome, stamped_period
 from tondo.app.projects.draft.tables import Column, Table
-from tondo.app.projects.draft.unread_times import unread_time_notes
+from tondo.app.projects.draft.time_option import TimeChoice
 from tondo.app.projects.draft.views import Facts, History, fitting_windows, usual_window
 from tondo.features.durations import DAY
 from tondo.training.leaks import TOO_GOOD
 
 _FEW, _NEARLY_ALL = 0.02, 0.98
-_MOST_AGGREGATED = 12
+_MOST_AGGREGATED, _MOST_ENTITIES = 12, 4
 _AS_GOOD_AS_THE_OUTCOME = 0.999
 _TOTAL = re.compile(
     r"lifetime|cumul|total|to_date|so_far"
@@ -68,11 +71,19 @@ class _Unusable(Exception):
 class Related:
     """The views of the linked tables, and the reasons why the others have none.
 
-    ``time`` is the event time of ``main``, if it has one. ``looked_up`` has the value of each fact
-    for the rows of the evidence.
+    ``looked_up`` has the value of each fact for the rows of the evidence. Raises BadInput if a
+    table would count in full although it may have a time.
     """
 
-    def __init__(self, main: Table, time: str, routes: Routes, screening: Screening) -> None:
+    def __init__(
+        self,
+        main: Table,
+        times: TimeChoice,
+        routes: Routes,
+        screening: Screening,
+        totals: LifetimeTotals,
+    ) -> None:
+        time, self._times, self._totals = times.column, times, totals
         self.histories: list[History] = []
         self.facts: list[Facts] = []
         self.looked_up: dict[tuple[int, str], Column] = {}
@@ -83,9 +94,6 @@ class Related:
         self._moments = (
             numbers(take(main.columns[time], rows)) if time else np.full(len(rows), np.inf)
         )
-        for name in (main.name, *routes.previous):
-            for note in unread_time_notes(routes.tables[name]):
-                screening.note(note)
         for name, joins in routes.joins.items():
             reasons = []
             for join in joins:
@@ -106,16 +114,16 @@ class Related:
         a row of the same moment, such as the rental that is being paid, is known.
         """
         views: list[History | Facts] = [*self.histories, *all_facts]
-        times = {view.table.name: view.time for view in views if view.time}
+        timed = {view.table.name: view for view in views if view.time}
         copies: dict[str, Table] = {}
         for facts in all_facts:
             table, join = facts.table, Join(facts.columns, facts.keys)
-            time = times.get(table.name, "")
-            if facts.time or time not in table.columns:
+            if facts.time or table.name not in timed:
                 yield facts
                 continue
+            source, time = timed[table.name].table, timed[table.name].time
             is_listed = self._matches(table, join) >= 0
-            is_hidden = is_listed & (self._past(table, join, time).count() == 0)
+            is_hidden = is_listed & (self._past(source, join, time).count() == 0)
             if is_hidden.sum() <= _FEW * is_listed.sum():
                 yield facts
             elif table.is_complete:
@@ -158,7 +166,12 @@ class Related:
             self._add_summary(table, join)
             self._note_all_rows_count(table.name)
 
+    def _require_certain_time(self, name: str) -> None:
+        if self._time:
+            self._times.require_certain(self._routes.tables[name], is_main=False)
+
     def _note_all_rows_count(self, name: str) -> None:
+        self._require_certain_time(name)
         self._screening.note(
             f"Check: {name} has no time, so all its rows count, even if they were added after "
             f"{self._time or 'the outcome'}."
@@ -185,6 +198,17 @@ class Related:
     def _add_row(self, table: Table, join: Join, time: str) -> None:
         """A table with one row for each key: a description, or an event such as a delivery."""
         rows = self._matches(table, join)
+        is_own = is_unique(self._main, join.columns)
+        if not is_own:
+            time = self._time_of_parent(table, join, time)
+        elif not time:  # it may be a later event
+            self._require_certain_time(table.name)
+        if is_own and self._is_simultaneous(table, join, time):
+            self._require_written_before(table, join, time)
+        elif is_own and self._time and not time:
+            for name, why in self._values_after_outcome(table, join):
+                why = f"{why}, so it seems to be written afterwards"
+                self._screening.suspect(table.name, name, why)
         times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
         late = {c.name: self._later_share(take(c, rows)) for c in times}
         if not time or late[time] <= _FEW or is_update_time(time):
@@ -197,10 +221,12 @@ class Related:
                     )
             time = ""
         else:
+            del late[time]
+            if is_own:
+                table, time = self._known_at_period_end(table, join, time)
             rows = self._past(table, join, time).latest()
             self._require_earlier(rows >= 0, table, join, time)
         reasons = {n: f"it is often later than {self._time}" for n in late if late[n] > _FEW}
-        reasons.pop(time, None)
         for later in [*reasons]:
             flags = companions(table, table.columns[later])
             for name in (name for name in flags if name not in (time, *join.other_columns)):
@@ -209,6 +235,77 @@ class Related:
         self._add_facts(table, join, time, rows, reasons)
         if not time:
             self._note_totals(self.facts[-1])
+
+    def _time_of_parent(self, table: Table, join: Join, time: str) -> str:
+        """The event time of a table, other than the day of each entity's last row in ``main``."""
+        if not (self._time and time):
+            return time
+        main, keys = self._main, columns_of(table, join.other_columns)
+        moments = numbers(table.columns[time])
+        rows = Past(keys, moments, columns_of(main, join.columns), main.columns[self._time])
+        latest = rows.count(-DAY, DAY)
+        is_last = (latest > 0) & (rows.count(DAY, np.inf) == 0)
+        has_several_days = rows.count(end=np.inf) > latest
+        if is_last[has_several_days].sum() <= 0.8 * has_several_days.sum():
+            return time
+        others = {name: column for name, column in table.columns.items() if name != time}
+        return self._time_of_parent(table, join, time_of_events(replace(table, columns=others)))
+
+    def _is_simultaneous(self, table: Table, join: Join, time: str) -> bool:
+        """Whether most rows have the time, or only the date, of the row that they belong to."""
+        if not (self._time and time):
+            return False
+        has_dates = stamped_period(table.columns[time], table.format.zone or "UTC")
+        past = self._past(table, join, time)
+        same = past.count(-DAY + 1 if has_dates else 0, 1)
+        return bool(same.sum() > 0.5 * past.count(end=np.inf).sum())
+
+    def _values_after_outcome(self, table: Table, join: Join) -> Iterator[tuple[str, str]]:
+        """The running values that include the outcome, with the reasons.
+
+        Each row of the table must belong to one row of the main table.
+        """
+        main, routes, keys = self._main, self._routes, columns_of(table, join.other_columns)
+        owners = matching_rows(keys, columns_of(main, join.columns))
+        times = numbers(take(main.columns[self._time], owners))
+        entities = [c for n, c in table.columns.items() if routes.is_id(table.name, n)]
+        entities += [take(c, owners) for n, c in main.columns.items() if routes.is_id(main.name, n)]
+        entities = [each for each in entities if each.distinct <= each.known / 3][:_MOST_ENTITIES]
+        # A match has a row for each team, so both the first and the last row are tried.
+        backward = np.arange(table.rows)[::-1]
+        first = matching_rows(self._keys(join), [take(key, backward) for key in keys])
+        ends = [self._matches(table, join)]
+        if not is_unique(table, join.other_columns):
+            ends.append(np.where(first < 0, -1, backward[first]))
+        for column in filter(is_number, columns_of(table, routes.values(table.name))):
+            for entity, rows in itertools.product(entities, ends):
+                if changes_with_outcome(column, entity, times, rows, self._evidence):
+                    yield (
+                        column.name,
+                        (
+                            f"the change in {column.name} since the previous row with the same "
+                            f"{entity.name} follows {self._evidence.outcome.column.name}"
+                        ),
+                    )
+                    break
+
+    def _require_written_before(self, table: Table, join: Join, time: str) -> None:
+        """Rejects rows with the time of their event that describe the state after it."""
+        for name, why in self._values_after_outcome(table, join):
+            if self._screening.keeps(table.name, name):
+                continue
+            why = f"its rows seem to be written after their {self._time}: {why}"
+            try:
+                self._require_kept(table, why)
+            except _Unusable as reason:
+                if self._routes.joins[table.name][1:]:
+                    self._screening.note(f"Only earlier rows of {table.name} count, as {reason}.")
+                raise
+            return
+        self._screening.note(
+            f"Check: rows of {table.name} count as known at {self._time}, as their {time} is not "
+            "later. If they describe the state afterwards, the score is too high."
+        )
 
     def _note_totals(self, facts: Facts) -> None:
         """A total as of the export may include the very row whose outcome is predicted."""
@@ -241,12 +338,17 @@ class Related:
             )
         self._note_missing_time(table)
 
-    def _add_summary(self, table: Table, join: Join, is_counted: Mask | None = None) -> None:
+    def _add_summary(self, table: Table, join: Join, time: str = "") -> None:
+        """With a ``time``, rows count unless they are later than the row that they belong to."""
         if not table.is_complete:
             raise _Unusable(TOO_LARGE)
         keys = join.other_columns
         names = self._without_factors(table, join, self._routes.values(table.name))
-        totals = summary(table, keys, names, is_counted)
+        counted = table
+        if time:
+            upward = Join(keys, join.columns)
+            counted = without_later_rows(table, time, self._main, self._time, upward)
+        totals = summary(counted, keys, names)
         earlier = self._summaries.get((table.name, keys))  # for another link to the same key
         totals = earlier or replace(totals, name=unused_name(totals.name, self._routes.tables))
         self._summaries[table.name, keys] = totals
@@ -314,6 +416,7 @@ class Related:
             name
             for name in names
             if name not in kept and name not in reasons
+            if screening.label(table.name, name) not in screening.suspects
             if self._describes(table.columns[name], is_id=name in ids)
         ]
         safe = kept | set(self._without_leaks(table, join, rows, candidates))
@@ -352,6 +455,8 @@ class Related:
             why = self._evidence.leak(values, limit=limit)
             if not why and groups.can_tell and groups.include(take(column, all_rows)):
                 why = self._screening.computed_from_outcome(join.columns)
+            if not why and is_unique(table, join.other_columns):
+                why = self._totals.reason(join.columns, take(column, all_rows))
             if not why:
                 label = self._screening.label(table.name, column.name)
                 self._screening.note(self._evidence.warning(replace(values, name=label)))
@@ -366,15 +471,16 @@ class Related:
     def _add_events(self, table: Table, join: Join, time: str) -> None:
         past, keys = self._past(table, join, time), join.other_columns
         is_own = bool(self._time) and is_unique(self._main, join.columns)
-        if is_own and past.count(0, 1).sum() > 0.5 * past.count(end=np.inf).sum():
+        has_same_time = past.count(0, 1).sum() > 0.5 * past.count(end=np.inf).sum()
+        # With only dates, it takes rows for nearly every one to tell parts from consequences.
+        is_usual = (past.count(-DAY + 1, 1) > 0).mean() > 0.9
+        if is_own and (has_same_time or (is_usual and self._is_simultaneous(table, join, time))):
             # Rows of the same moment are parts of the row itself, such as the lines of an order.
-            rows = matching_rows(columns_of(table, keys), columns_of(self._main, join.columns))
-            moments = numbers(take(self._main.columns[self._time], rows))
-            self._add_summary(table, join, numbers(table.columns[time]) <= moments)
+            self._require_written_before(table, join, time)
+            self._add_summary(table, join, time)
             return
-        if self._reveals_same_day(past, table.columns[time]):
-            table, time = self._known_next_day(table, time)
-            past = self._past(table, join, time)
+        table, time = self._known_at_period_end(table, join, time)
+        past = self._past(table, join, time)
         self._require_earlier(past.count() > 0, table, join, time)
         if not self._time:
             self._require_harmless(past.count() > 0, table)
@@ -439,17 +545,36 @@ class Related:
         chance = 10 / len(today)
         return self._evidence.explained(today) > 3 * self._evidence.explained(yesterday) + chance
 
-    def _known_next_day(self, table: Table, time: str) -> tuple[Table, str]:
+    def _known_at_period_end(self, table: Table, join: Join, time: str) -> tuple[Table, str]:
+        """The table and its event time, which for a row with only a date is the end of that day.
+
+        The totals of a day or a month are usually stamped with its start.
+        """
+        if not self._time or self._screening.keeps(table.name, ""):
+            return table, time
+        zone, past = table.format.zone or "UTC", self._past(table, join, time)
+        period = stamped_period(table.columns[time], zone)
+        if not (period or self._reveals_same_day(past, table.columns[time])):
+            return table, time
+        name, period = unused_name(f"{time}_end", table.columns), period or "day"
+        delayed = with_period_end(table, name, time, period, zone)
+        if all(  # a source has one event time for all its links
+            (
+                self._past(table, each, time).count()
+                <= self._past(delayed, each, name).count(end=1)
+            ).all()
+            for each in self._routes.joins[table.name]
+        ):
+            return table, time  # no prediction is made in the course of a period
+        why = f"{time} does not say whether a row came before {self._time} in the same {period}"
+        hint = f"If its rows are known when the {period} starts, add --keep {table.name}"
         if not table.is_complete:
-            raise _Unusable(TOO_LARGE)
-        name, dates = f"{time}_end", table.columns[time]
-        ends = pc.add(dates.values.cast(pa.int64()), DAY).cast(dates.values.type)
-        table = replace(table, columns={**table.columns, name: Column(name, "time", ends)})
+            raise _Unusable(f"{why}. {hint}")
         self._routes.changes.setdefault(table.name, []).append(
-            f"has {name}, the end of the day, because {time} does not say whether a row came "
-            f"before {self._time} on the same day"
+            f"has {name}, the end of the {period}, because {why}"
         )
-        return table, name
+        self._screening.note(f"A row of {table.name} counts once its {period} has ended. {hint}.")
+        return delayed, name
 
     def _require_earlier(self, has_past: Mask, table: Table, join: Join, time: str) -> None:
         if not (self._matches(table, join) >= 0).any():

@@ -20,7 +20,7 @@ from tondo.app.projects.draft.preparing import (
     with_lookups,
 )
 from tondo.app.projects.draft.tables import Table
-from tondo.app.projects.draft.unread_times import is_unread_time
+from tondo.app.projects.draft.unread_times import is_like_short_times
 
 _MOSTLY = 0.5
 TOO_LARGE = "it is too large to prepare here: join or add up its rows in your database first"
@@ -61,7 +61,7 @@ class Routes:
             name
             for name, column in self.tables[table].columns.items()
             if column.dtype != "time" and "<" not in column.dtype and column.distinct > 1
-            if not (self.is_id(table, name) or is_unread_time(column))
+            if not (self.is_id(table, name) or is_like_short_times(name, column.values))
         ]
 
 
@@ -82,10 +82,10 @@ def find_routes(
     }
     for name, before in previous.items():
         for ours, theirs in links.named_between(before, name):
-            if not any((ours, theirs) in _pairs(join) for join in joins[name]):
+            if not any((ours, theirs) in join.pairs for join in joins[name]):
                 joins[name].append(Join((ours,), (theirs,)))
         routes.followed += [
-            ((before, ours), (name, theirs)) for j in joins[name] for ours, theirs in _pairs(j)
+            ((before, ours), (name, theirs)) for j in joins[name] for ours, theirs in j.pairs
         ]
     routes.joins = {name: joins[name] for name, before in previous.items() if before == main}
     distant = [name for name, before in previous.items() if before != main]
@@ -97,10 +97,6 @@ def find_routes(
         if name not in routes.merged and name not in routes.unused:
             _pass_keys(routes, name, previous[name], joins[name])
     return routes
-
-
-def _pairs(join: Join) -> list[tuple[str, str]]:
-    return list(zip(join.columns, join.other_columns, strict=True))
 
 
 def _previous(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:

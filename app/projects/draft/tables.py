@@ -18,7 +18,9 @@ from tondo.app.projects.draft.column_names import may_name
 from tondo.app.projects.draft.column_types import IsNamed, table_types
 from tondo.app.projects.draft.findings import NO_VALUES, Finding
 from tondo.app.projects.draft.raw_columns import MOST_BYTES, MOST_ROWS, RawColumn, raw_columns
+from tondo.app.projects.draft.steps import AddConstant, Read, Steps
 from tondo.app.projects.draft.table_files import TableFiles, table_files
+from tondo.app.projects.draft.unread_times import UnreadTime
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn, Remarks, Unclear
 from tondo.features.reading.files import DataFile, is_partition
@@ -70,6 +72,7 @@ class Table:
     ``left_out`` has the columns that cannot be read, with the reasons. ``zone`` was assumed for
     times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
     the user what was decided while reading, such as leaving out a row of totals.
+    ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
     """
 
     name: str
@@ -81,6 +84,8 @@ class Table:
     headers: Mapping[str, str] = field(default_factory=dict)
     notes: Sequence[str] = ()
     files: Sequence[Path] = ()
+    unread_times: Sequence[UnreadTime] = ()
+    steps: Steps = ()
 
     @property
     def rows(self) -> int:
@@ -117,11 +122,12 @@ class Table:
         The history of an entity needs its key.
         """
         same = Column(SERIES, "str", pa.array([SERIES] * self.rows))
-        return replace(self, columns={SERIES: same, **self.columns})
+        steps = (*self.steps, AddConstant(SERIES))
+        return replace(self, columns={SERIES: same, **self.columns}, steps=steps)
 
 
 def read_tables(
-    paths: Iterable[Path], format: Format, time: str = "", predict: str = ""
+    paths: Iterable[Path], format: Format, time: str | Sequence[str] = "", predict: str = ""
 ) -> list[Table]:
     """The tables in files and folders; see ``table_files``.
 
@@ -136,11 +142,14 @@ def read_tables(
             raise BadInput(f"two files would become the table {name}", "Rename one of them.")
     if not groups:
         raise BadInput("there are no data files", "Name them with --data.")
-    return [_read(group, format, _naming(group, time), _naming(group, predict)) for group in groups]
+    times = [time] if isinstance(time, str) else time
+    return [_read(each, format, _naming(each, *times), _naming(each, predict)) for each in groups]
 
 
-def _naming(group: TableFiles, spelling: str) -> IsNamed:
-    return lambda raw: may_name(spelling, group.name, group.path, raw.name, raw.header)
+def _naming(group: TableFiles, *spellings: str) -> IsNamed:
+    return lambda raw: any(
+        may_name(spelling, group.name, group.path, raw.name, raw.header) for spelling in spellings
+    )
 
 
 def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNamed) -> Table:
@@ -181,6 +190,8 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
         headers={raw.name: raw.header for raw in raws},
         notes=notes,
         files=[file.path for file in files],
+        unread_times=inferred.unread_times,
+        steps=(Read(group.name),),
     )
 
 

@@ -176,6 +176,9 @@ def numbers_as_times(
     is_recent = any(first * size <= low and high < last * size for size in UNITS.values())
     if not (is_written_out or is_recent or is_date):
         return None
+    # Dates such as 950324 depend on the order of their parts, and are read by read_short_times.
+    if high < 1e8 and not (is_written_out or column.format.unit or column.format.dates == SERIAL):
+        return None
     try:
         times = _micros(column, numbers.filter(pc.equal(numbers, numbers)))
     except BadColumn as error:
@@ -209,6 +212,5 @@ def odd_numbers(numbers: pa.Array) -> pa.Array:
 
 
 def _unsure(name: str, what: str) -> Finding:
-    return Finding(
-        None, notes=[f"{name} is read as numbers. If they are {what}, add --time {name}."]
-    )
+    note = f"{name} is read as numbers. If they are {what}, add --time {name}."
+    return Finding(None, f"the numbers in {name} may be {what}", notes=[note])

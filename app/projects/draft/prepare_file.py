@@ -1,0 +1,183 @@
+"""Writes the prepare.py of a drafted project, which repeats for later data what init prepared."""
+
+from __future__ import annotations
+
+import builtins
+import inspect
+import keyword
+from collections.abc import Iterable, Mapping, Sequence
+
+from tondo.app.projects.draft import prepare_functions
+from tondo.app.projects.draft.preparing import unused_name
+from tondo.app.projects.draft.reading_options import reading_options
+from tondo.app.projects.draft.source_text import WIDTH, literal, word
+from tondo.app.projects.draft.steps import (
+    AddConstant,
+    AddPeriodEnd,
+    AddUp,
+    Cast,
+    DropLater,
+    LookUp,
+    Read,
+    Step,
+    Steps,
+)
+from tondo.app.projects.draft.tables import Table
+
+RAW = "raw"
+"""The folder of a project that has the files from which tables are prepared."""
+_FUNCTIONS = {
+    name: inspect.getsource(function)
+    for name, function in vars(prepare_functions).items()
+    if inspect.isfunction(function) and function.__module__ == prepare_functions.__name__
+}
+_RESERVED = {*keyword.kwlist, *dir(builtins), *_FUNCTIONS, "folder", "pa", "pc", "pq", "prepare"}
+
+
+class PrepareFile:
+    """The script for some prepared tables; ``originals`` are the tables as they were read.
+
+    ``files`` has the script and its test by their paths. ``inputs`` are the tables that it reads.
+    """
+
+    def __init__(self, prepared: Sequence[Table], originals: Sequence[Table]) -> None:
+        self.inputs: list[Table] = []
+        self._originals = {table.name: table for table in originals}
+        self._variables: dict[Steps, str] = {}
+        self._lines: list[str] = []
+        self._called: set[str] = set()
+        results = [f"{literal(table.name)}: {self._variable(table.steps)}" for table in prepared]
+        self._lines.append(_enclose("return {", results, "}"))
+        if self._called & {"look_up", "drop_later"}:
+            self._called.add("matching_rows")
+        script = _SCRIPT.format(
+            inputs=", ".join(table.name for table in self.inputs),
+            body="\n".join(f"    {line}" for text in self._lines for line in text.split("\n")),
+            functions="\n\n".join(text for n, text in _FUNCTIONS.items() if n in self._called),
+        )
+        self.files = {"prepare.py": script, "test_prepare.py": _TEST}
+
+    def _variable(self, steps: Steps) -> str:
+        """Writes the statements for the steps that have none yet; returns their result's name."""
+        if steps not in self._variables:
+            rows = self._variable(steps[:-1]) if steps[1:] else "folder"
+            function, suffix, arguments = self._call(steps[-1])
+            table = steps[0].table if isinstance(steps[0], Read) else ""
+            name = unused_name(f"{word(table)}{suffix}", {*_RESERVED, *self._variables.values()})
+            self._variables[steps] = name
+            self._called.add(function)
+            self._lines.append(_enclose(f"{name} = {function}(", [rows, *arguments], ")"))
+        return self._variables[steps]
+
+    def _call(self, step: Step) -> tuple[str, str, list[str]]:
+        """The function for a step, a suffix for its result's name, and its further arguments."""
+        match step:
+            case Read(name):
+                table = self._originals[name]
+                self.inputs.append(table)
+                options = [text.replace("\n    ", "\n") for text in reading_options(table)]
+                return "read", "", [literal(name), _dict("schema", table.schema()), *options]
+            case Cast(column, dtype):
+                return "cast", "_typed", [literal(column), literal(dtype)]
+            case AddConstant(column):
+                return "add_constant", "_keyed", [literal(column)]
+            case AddPeriodEnd(column, start, period, zone):
+                options = _keywords(start=start, period=period, zone=zone)
+                return "add_period_end", "_with_end", [literal(column), *options]
+            case LookUp(other, on, columns):
+                options = [_dict("on", dict(on)), _dict("columns", dict(columns))]
+                return "look_up", "_joined", [self._variable(other), *options]
+            case DropLater(other, on, time, other_time):
+                options = [_dict("on", dict(on)), *_keywords(time=time, other_time=other_time)]
+                return "drop_later", "_in_time", [self._variable(other), *options]
+            case AddUp(keys, totals):
+                options = [f"keys={literal(keys)}", _dict("totals", dict(totals))]
+                return "add_up", "_summary", options
+
+
+def _keywords(**arguments: str) -> list[str]:
+    return [f"{name}={literal(value)}" for name, value in arguments.items()]
+
+
+def _dict(name: str, entries: Mapping[str, str | tuple[str, ...]]) -> str:
+    pairs = [f"{literal(key)}: {_value(value)}" for key, value in entries.items()]
+    return _enclose(f"{name}={{", pairs, "}")
+
+
+def _value(value: str | tuple[str, ...]) -> str:
+    if isinstance(value, str):
+        return literal(value)
+    return f"({', '.join(map(literal, value))}{'' if value[1:] else ','})"
+
+
+def _enclose(start: str, items: Iterable[str], end: str) -> str:
+    """Items between brackets: in one line if they fit, and otherwise each in its own."""
+    items = list(items)
+    line = f"{start}{', '.join(items)}{end}"
+    if len(line) <= WIDTH and "\n" not in line:
+        return line
+    lines = [f"    {part}" for item in items for part in f"{item},".split("\n")]
+    return "\n".join([start, *lines, end])
+
+
+_SCRIPT = '''\
+"""Prepares the tables that definitions.py reads from: {inputs}.
+
+    python prepare.py [FROM [TO]]
+
+FROM (default: raw) has a file or a folder named after each of these tables. It must have all rows
+that are looked up or added up, not only the new ones. Load the files in TO (default: data) with
+`tondo ingest`.
+"""
+
+import sys
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from tondo.features.reading.files import data_files
+from tondo.features.reading.format import Format
+from tondo.features.reading.table import TypedRows
+
+PROJECT = Path(__file__).parent
+
+
+def prepare(folder: Path) -> dict[str, pa.Table]:
+    """The prepared tables by name."""
+{body}
+
+
+{functions}
+
+if __name__ == "__main__":
+    source = Path(sys.argv[1]) if sys.argv[1:] else PROJECT / "raw"
+    target = Path(sys.argv[2]) if sys.argv[2:] else PROJECT / "data"
+    tables = prepare(source)
+    target.mkdir(parents=True, exist_ok=True)
+    for name, table in tables.items():
+        pq.write_table(table, target / f"{{name}}.parquet")
+        print(f"Wrote {{len(table):,}} rows to {{target / name}}.parquet")
+'''
+_TEST = '''\
+"""A test of prepare.py. Run it with pytest."""
+
+import pyarrow.parquet as pq
+import pytest
+from prepare import PROJECT, prepare
+
+
+@pytest.mark.skipif(not (PROJECT / "raw").exists(), reason="the data is not in Git")
+def test_the_prepared_tables_are_up_to_date() -> None:
+    """The tables in data/ are what prepare.py makes of the files in raw/."""
+    for name, table in prepare(PROJECT / "raw").items():
+        stored = pq.read_table(PROJECT / "data" / f"{name}.parquet")
+        assert table.column_names == stored.column_names
+        for column in table.column_names:
+            values, expected = table[column].to_pylist(), stored[column].to_pylist()
+            if table[column].type == "double":
+                expected = pytest.approx(expected, nan_ok=True)
+            assert values == expected, f"{name}.{column}"
+'''

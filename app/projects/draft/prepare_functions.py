@@ -1,0 +1,108 @@
+"""Functions that are copied into a project's prepare.py, where users read and edit them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.reading.files import data_files
+from tondo.features.reading.format import Format
+from tondo.features.reading.table import TypedRows
+
+
+def read(folder: Path, name: str, schema: dict[str, Any], **options: Any) -> pa.Table:
+    """Reads the file NAME.csv (or another format), or the folder NAME, as `tondo ingest` would."""
+    paths = sorted([*folder.glob(f"{name}.*"), *folder.glob(name)])
+    if not paths:
+        raise SystemExit(f"{folder} has no file or folder for the table {name}.")
+    pieces = []
+    for file in data_files(paths):
+        rows = TypedRows.of(file, schema, Format(**options))
+        if file.kind != "json" and (missing := sorted(set(schema) - set(rows.columns))):
+            raise SystemExit(f"{file.path} lacks these columns: {', '.join(missing)}.")
+        pieces += rows.tables()
+    return pa.concat_tables(pieces).combine_chunks()
+
+
+def cast(table: pa.Table, column: str, dtype: str) -> pa.Table:
+    """Converts a key to integers or to text."""
+    values = table[column]
+    if pa.types.is_floating(values.type):
+        values = pc.if_else(pc.is_finite(values), values, None).cast(pa.int64())
+    values = values.cast(pa.string() if dtype == "str" else pa.int64())
+    return table.set_column(table.column_names.index(column), column, values)
+
+
+def add_constant(table: pa.Table, column: str) -> pa.Table:
+    """Adds a key that is the same in all rows."""
+    return table.add_column(0, column, pa.repeat(column, len(table)))
+
+
+def add_period_end(table: pa.Table, column: str, start: str, period: str, zone: str) -> pa.Table:
+    """Adds the end of the day, week, month or year that begins at the time `start`."""
+    times = table[start]
+    local = pc.local_timestamp(times.cast(pa.timestamp("us", zone)))
+    days = {"day": 1, "week": 7, "month": 31, "year": 366}[period]
+    ends = pc.add(local, pa.scalar(days * 86_400, pa.duration("s")))
+    if period in ("month", "year"):
+        ends = pc.floor_temporal(ends, unit=period)
+    ends = pc.assume_timezone(ends, zone, ambiguous="latest", nonexistent="latest")
+    return table.append_column(column, ends.cast(times.type))
+
+
+def matching_rows(table: pa.Table, other: pa.Table, on: dict[str, str]) -> pa.Table:
+    """For each row of `table`, the row of `other` with the same key; nulls if there is none."""
+    keys = [f"key{number}" for number in range(len(on))]
+    left = pa.table([*(table[n] for n in on), pa.array(range(len(table)))], [*keys, "row"])
+    right = pa.table(
+        [*(other[n] for n in on.values()), pa.array(range(len(other)))], [*keys, "match"]
+    )
+    pairs = left.join(right, keys, join_type="left outer").sort_by("row")
+    if len(pairs) > len(table):
+        raise SystemExit(f"Several rows have the same {' and '.join(on.values())}. Keep only one.")
+    return other.take(pairs["match"])
+
+
+def look_up(
+    table: pa.Table, other: pa.Table, on: dict[str, str], columns: dict[str, str]
+) -> pa.Table:
+    """Adds columns of another table; `columns` maps their new names to those in `other`."""
+    matches = matching_rows(table, other, on)
+    for new, old in columns.items():
+        table = table.append_column(new, matches[old])
+    return table
+
+
+def drop_later(
+    table: pa.Table, other: pa.Table, on: dict[str, str], time: str, other_time: str
+) -> pa.Table:
+    """Keeps the rows that are not later than the row of `other` that they belong to."""
+    return table.filter(pc.less_equal(table[time], matching_rows(table, other, on)[other_time]))
+
+
+def add_up(table: pa.Table, keys: list[str], totals: dict[str, tuple[str, ...]]) -> pa.Table:
+    """One row for each key.
+
+    A total is ("count",), ("count", COLUMN, VALUE), ("sum", COLUMN) or ("mean", COLUMN).
+    """
+    for key in keys:
+        table = table.filter(table[key].is_valid())
+    columns = {f"key{number}": table[key] for number, key in enumerate(keys)}
+    groups, aggregates = list(columns), [("row", "min")]
+    columns["row"] = pa.array(range(len(table)), pa.int64())
+    for number, (function, *arguments) in enumerate(totals.values()):
+        if function != "count":
+            values = table[arguments[0]].cast(pa.float64(), safe=False)
+            values = pc.if_else(pc.is_finite(values), values, None)
+        elif arguments:
+            values = pc.equal(table[arguments[0]], arguments[1]).cast(pa.int64())
+        else:
+            values = pa.repeat(1, len(table))
+        columns[f"total{number}"] = values if function == "mean" else values.fill_null(0)
+        aggregates.append((f"total{number}", "mean" if function == "mean" else "sum"))
+    rows = pa.table(columns).group_by(groups, use_threads=False).aggregate(aggregates)
+    names = [*groups, *(f"{name}_{function}" for name, function in aggregates[1:])]
+    return rows.sort_by("row_min").select(names).rename_columns([*keys, *totals])

@@ -1,0 +1,70 @@
+"""The steps from the user's files to a prepared table, which prepare.py repeats."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+Pairs = tuple[tuple[str, str], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Read:
+    """Reads the files of a table. It is always the first step."""
+
+    table: str
+
+
+@dataclass(frozen=True, slots=True)
+class Cast:
+    """Gives a key the type of the column that it is linked with."""
+
+    column: str
+    dtype: str
+
+
+@dataclass(frozen=True, slots=True)
+class AddConstant:
+    """Adds a column that has its own name as the value of all rows."""
+
+    column: str
+
+
+@dataclass(frozen=True, slots=True)
+class AddPeriodEnd:
+    """Adds ``column``, the end of the day, week, month or year that starts at ``start``."""
+
+    column: str
+    start: str
+    period: str
+    zone: str
+
+
+@dataclass(frozen=True, slots=True)
+class LookUp:
+    """Adds columns of the matching row of another table; ``columns`` pairs new and old names."""
+
+    other: Steps
+    on: Pairs
+    columns: Pairs
+
+
+@dataclass(frozen=True, slots=True)
+class DropLater:
+    """Drops the rows whose ``time`` is after ``other_time`` of their row in another table."""
+
+    other: Steps
+    on: Pairs
+    time: str
+    other_time: str
+
+
+@dataclass(frozen=True, slots=True)
+class AddUp:
+    """Leaves one row for each key. ``totals`` pairs names with a function and its arguments."""
+
+    keys: tuple[str, ...]
+    totals: tuple[tuple[str, tuple[str, ...]], ...]
+
+
+Step = Read | Cast | AddConstant | AddPeriodEnd | LookUp | DropLater | AddUp
+Steps = tuple[Step, ...]

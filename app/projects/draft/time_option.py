@@ -1,0 +1,81 @@
+"""The option --time, and the question that it answers when a table's time is in doubt."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from tondo.app.errors import BadInput
+from tondo.app.projects.draft.column_names import find_column, find_table, may_name
+from tondo.app.projects.draft.event_times import event_time
+from tondo.app.projects.draft.routes import time_of_events
+from tondo.app.projects.draft.tables import Table
+
+
+@dataclass(frozen=True, slots=True)
+class TimeChoice:
+    """``column`` is the event time of the table to learn from, or "" if it has none.
+
+    ``timeless`` has the tables of which the user says that they have no time.
+    """
+
+    column: str
+    timeless: frozenset[str]
+
+    def require_certain(self, table: Table, *, is_main: bool) -> None:
+        """Raises BadInput if a table that is used without a time may have one after all."""
+        if table.name in self.timeless or not table.unread_times:
+            return
+        unread = table.unread_times[0]
+        option = "none" if is_main else shlex.quote(f"{table.name}=none")
+        effect = "the model is tested on random rows" if is_main else "all its rows count"
+        raise BadInput(
+            unread.problem,
+            f"{unread.hint('' if is_main else table.name)} If {table.name} has no time, add "
+            f"--time {option}; then {effect}.",
+        )
+
+
+def named_columns(options: Sequence[str]) -> list[str]:
+    """Those of the options that name a column."""
+    return [text for text in options if not _is_none(text)]
+
+
+def read_time_options(options: Sequence[str], tables: Sequence[Table], main: Table) -> TimeChoice:
+    """Resolves ``COLUMN``, ``TABLE.COLUMN``, ``none`` and ``TABLE=none``. Raises BadInput."""
+    times: dict[str, str] = {}
+    for text in options:
+        if _is_none(text):
+            spelling = text.rpartition("=")[0].strip()
+            table, name = find_table(tables, spelling) if spelling else main, ""
+        else:
+            table, name = _time_column(text, tables, main)
+        if table is not main and (usual := time_of_events(table)) != name:
+            raise BadInput(
+                f"--time {text} cannot change the time of {table.name}, which is "
+                f"{usual or 'not filled in often enough'}",
+                "Leave out this option, or remove that column from the file.",
+            )
+        if times.setdefault(table.name, name) != name:
+            raise BadInput(f"--time is given twice for {table.name}", "Leave out one of the two.")
+    timeless = frozenset(table for table, name in times.items() if not name)
+    return TimeChoice(times.get(main.name, event_time(main)), timeless)
+
+
+def _is_none(text: str) -> bool:
+    return text.rpartition("=")[2].strip().casefold() == "none"
+
+
+def _time_column(spelling: str, tables: Sequence[Table], main: Table) -> tuple[Table, str]:
+    headers = main.headers.items()
+    is_in_main = any(may_name(spelling, main.name, main.path, *names) for names in headers)
+    among = [main] if is_in_main or "." not in spelling else tables
+    table, column = find_column(among, spelling, "--time")
+    if column.dtype != "time":
+        times = [name for name, each in table.columns.items() if each.dtype == "time"]
+        raise BadInput(
+            f"{column.name} cannot be the time of a row, because its type is {column.dtype}",
+            f"Write --time {' or '.join(times)}." if times else "Leave out --time.",
+        )
+    return table, column.name
