@@ -58,6 +58,11 @@ def is_update_time(name: str) -> bool:
     return bool(_UPDATE.search(name))
 
 
+def is_validity_time(name: str) -> bool:
+    """Whether a name says from when a row holds, as ``effective_from`` does."""
+    return bool(_VALIDITY.search(name))
+
+
 def later_share(column: Column, time: Column, *, or_equal: bool = False) -> float:
     """The share of the rows with both times in which ``column`` is after ``time``."""
     delay = numbers(column) - numbers(time)

@@ -18,7 +18,7 @@ def read(folder: Path, name: str, schema: dict[str, Any], **options: Any) -> pa.
     paths = sorted([*folder.glob(f"{name}.*"), *folder.glob(name)])
     if not paths:
         raise SystemExit(f"{folder} has no file or folder for the table {name}.")
-    pieces = []
+    pieces: list[pa.Table] = []
     for file in data_files(paths):
         rows = TypedRows.of(file, schema, Format(**options))
         if file.kind != "json" and (missing := sorted(set(schema) - set(rows.columns))):

@@ -15,6 +15,7 @@ from tondo.app.projects.draft.event_times import (
     companions,
     find_validity,
     is_update_time,
+    is_validity_time,
     later_share,
     latest_flags,
 )
@@ -550,7 +551,7 @@ class Related:
 
         The totals of a day or a month are usually stamped with its start.
         """
-        if not self._time or self._screening.keeps(table.name, ""):
+        if not self._time or is_validity_time(time) or self._screening.keeps(table.name, ""):
             return table, time
         zone, past = table.format.zone or "UTC", self._past(table, join, time)
         period = stamped_period(table.columns[time], zone)
