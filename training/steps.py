@@ -5,9 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.clock import Clock
 from tondo.features.plan import select_outputs
@@ -17,7 +19,7 @@ from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation import evaluate as measure
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
 from tondo.training.package.arrays import Floats
-from tondo.training.package.baseline import text_bins
+from tondo.training.package.baseline import text_bins, with_codes
 from tondo.training.package.columns import (
     category_sizes,
     input_names,
@@ -138,7 +140,7 @@ def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Pack
             model=fitted.model,
             objective=model.objective,
             samples=test.take(pa.array(places)),  # at equal distances
-            reference=_reference(dataset),
+            reference=_reference(dataset, model.spine.time),
             score_rows=validate.matrix,
             primary_metric=model.metric,
             framework=fitted.framework,
@@ -173,12 +175,16 @@ def _known_rows(split: Split) -> Split:
     return Split(split.table.take(pa.array(rows)), split.matrix[rows], split.label[rows])
 
 
-def _reference(dataset: Dataset) -> dict[str, Bins]:
+def _reference(dataset: Dataset, time: str) -> dict[str, Bins]:
     """Histograms of the service's numbers, of each item of its lists, and of the model's texts."""
     rows = dataset.train.table
     names = input_names(numeric_outputs(dataset.plan, rows))
     texts = text_outputs(dataset.columns)
+    by_time: Any = slice(None)
+    if time in rows.column_names:
+        by_time = pc.sort_indices(rows.column(time)).to_numpy()
+    numbers = ((name, input_values(rows, name)) for name in names)
     return {
-        **{name: bins_of(input_values(rows, name)) for name in names},
+        **{name: with_codes(bins_of(values), values[by_time]) for name, values in numbers},
         **{name: text_bins(rows.column(name), known) for name, known in texts.items()},
     }

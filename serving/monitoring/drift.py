@@ -32,6 +32,7 @@ class Histogram:
 
     ``outside`` of the counted values are not in ``(limits[0], limits[1]]``; see ``Bins``.
     ``commonest`` of them are the most frequent unknown text; None if texts were not told apart.
+    With ``codes``, every other value is outside too.
     """
 
     edges: tuple[float, ...]
@@ -41,6 +42,7 @@ class Histogram:
     outside: int = 0
     has_texts: bool = False
     commonest: int | None = None
+    codes: tuple[float, ...] = ()
 
     def __post_init__(self) -> None:
         if len(self.counts) != len(self.edges) + 1:
@@ -68,6 +70,8 @@ class Histogram:
 
     def count(self, values: NDArray[np.float64]) -> Histogram:
         """The histogram of other values, with the same edges and limits."""
+        if self.codes and self.limits is not None:
+            values = np.where(is_new_code(values, self.codes, self.limits[0]), np.inf, values)
         counted, outside, commonest = histogram_of(values, self.edges), values[:0], None
         if self.limits is not None:
             outside = values[(values <= self.limits[0]) | (values > self.limits[1])]
@@ -75,6 +79,13 @@ class Histogram:
             commonest = int(np.unique(outside, return_counts=True)[1].max(initial=0))
         histogram = replace(self, counts=counted.counts, missing=counted.missing)
         return replace(histogram, outside=len(outside), commonest=commonest)
+
+
+def is_new_code(
+    values: NDArray[np.floating], codes: Sequence[float], lower_limit: float
+) -> NDArray[np.bool_]:
+    """Which values above the lower limit are none of the codes. They count as above the range."""
+    return (values > lower_limit) & ~np.isin(values, codes)
 
 
 def decile_edges(values: Sequence[float] | NDArray[np.float64]) -> tuple[float, ...]:
@@ -145,6 +156,7 @@ class FeatureDrift:
     has_texts: bool = False
     commonest: float | None = None
     commonest_threshold: float = 1.0
+    has_codes: bool = False
 
     @property
     def name(self) -> str:
@@ -166,7 +178,8 @@ class FeatureDrift:
         """Such as ``8% beyond the training range``; "" if there are few such values."""
         if self.outside is not None and self.outside > self.outside_threshold:
             what = "new categories" if self.has_texts else "beyond the training range"
-            return f"{100 * self.outside:.3g}% {what}"
+            within = " or new within it" if self.has_codes else ""
+            return f"{100 * self.outside:.3g}% {what}{within}"
         if self.commonest is not None and self.commonest > self.commonest_threshold:
             return f"{100 * self.commonest:.3g}% in one new category"
         return ""
@@ -291,6 +304,7 @@ def _compare(
         outside=None if reference.limits is None else window.outside / max(1, window.present),
         outside_threshold=_outside_threshold(reference, window, alpha, policy.outside_floor),
         has_texts=reference.has_texts,
+        has_codes=bool(reference.codes),
         commonest=None if commonest is None else commonest / max(1, window.present),
         commonest_threshold=_commonest_threshold(reference, window, alpha, policy.outside_floor),
     )
@@ -328,7 +342,7 @@ def _outside_threshold(
         return 1.0
     expected = min(1.0, (reference.outside + 3) / reference.present)
     error = math.sqrt(1 / reference.present + 1 / window.present) / 2
-    if reference.has_texts:  # its estimate counts the rows of rare texts in pairs
+    if reference.has_texts or reference.codes:  # its estimate counts rare values in pairs
         error *= math.sqrt(2)
     return max(_by_chance(expected, error, alpha), reference.outside / reference.present + floor)
 

@@ -16,7 +16,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.language.expressions import Col
-from tondo.serving.monitoring.drift import Histogram
+from tondo.serving.monitoring.drift import Histogram, is_new_code
 from tondo.training.package.answer import Answer
 from tondo.training.package.baseline import Baseline, Bins
 from tondo.training.package.columns import MatrixColumn
@@ -38,6 +38,8 @@ _BESIDES = 400
 """The bytes that a request takes beside its values."""
 _AT_ONCE = 1_024
 """More requests or rows of a model would keep the interpreter from requests for too long."""
+_EXACT = 2**24
+"""From here on, float32 rounds a new code to a known one."""
 _FINE = 128
 """Edges closer than so many steps of a float32 tell nothing about values of that type."""
 
@@ -49,7 +51,8 @@ class WatchedColumns:
     ``edges`` has the inner edges of the bins of each, in the order of the rows of the counts.
     Its limits, if it has any, are a first and a last edge; ``counted_histogram`` reads such counts.
     ``places`` are the columns of the inputs in the model's matrix, and ``parts`` the names of the
-    scores. ``texts`` are the rows in which unknown texts count as beyond the last edge.
+    scores. ``texts`` are the rows in which unknown texts count as beyond the last edge, as do
+    numbers that are not among the ``codes`` of their row.
     """
 
     edges: Mapping[str, Matrix]
@@ -57,6 +60,7 @@ class WatchedColumns:
     parts: tuple[str, ...]
     answer: Answer
     texts: tuple[int, ...] = ()
+    codes: tuple[tuple[int, tuple[float, ...]], ...] = ()
     _steps: tuple[tuple[NDArray[np.intp], Matrix], ...] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -80,6 +84,9 @@ class WatchedColumns:
             values[row] = series[part]
         for row in self.texts:
             values[row, is_unknown(values[row])] = np.inf
+        edges_by_row = [*self.edges.values()] if self.codes else []
+        for row, codes in self.codes:
+            values[row, is_new_code(values[row], codes, edges_by_row[row][0])] = np.inf
         width = len(self._steps) + 2
         bins = np.where(np.isnan(values), width - 1, 0)
         for columns, edges in self._steps:
@@ -104,12 +111,14 @@ def watched_columns(
     places = {name: place for place, name in enumerate(outputs) if name in baseline.features}
     inputs = _narrowed({name: baseline.features[name] for name in places})
     scores = _narrowed(baseline.scores)
+    codes = (baseline.features[name].codes for name in inputs)
     return WatchedColumns(
         {**inputs, **{score_name(part): edges for part, edges in scores.items()}},
         np.array([places[name] for name in inputs], np.intp),
         tuple(scores),
         answer,
         tuple(row for row, name in enumerate(inputs) if baseline.features[name].has_texts),
+        tuple((row, known) for row, known in enumerate(codes) if known),
     )
 
 
@@ -128,7 +137,9 @@ def counted_histogram(reference: Histogram, counted: Sequence[int]) -> Histogram
 
 def histogram_in(bins: Bins) -> Histogram:
     """A package's bins as a reference histogram."""
-    histogram = Histogram(bins.edges, bins.counts, bins.missing, bins.limits, bins.outside)
+    histogram = Histogram(
+        bins.edges, bins.counts, bins.missing, bins.limits, bins.outside, codes=bins.codes
+    )
     return (
         replace(histogram, has_texts=True, commonest=bins.commonest)
         if bins.has_texts
@@ -148,6 +159,8 @@ def _narrowed(known: Mapping[str, Bins]) -> dict[str, Matrix]:
     """The edges as float32, like the values in a matrix, except where these would be too coarse."""
     narrowed = {}
     for name, bins in known.items():
+        if any(abs(code) >= _EXACT for code in bins.codes):
+            continue
         wide = np.array(bins.edges, np.float64)
         with np.errstate(over="ignore"):
             narrow = wide.astype(np.float32)

@@ -17,12 +17,26 @@ from tondo.app.api.console.drift_table import drift_table
 from tondo.app.control.input_ledger import Seen
 from tondo.app.control.specs import MonitorSpec
 from tondo.app.monitoring.drift import DriftResult, compare_counts, compare_rows
+from tondo.features import col
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, check
-from tondo.serving.monitoring.input_counts import _narrowed, histogram_in, watched_columns
+from tondo.serving.monitoring.input_counts import (
+    _narrowed,
+    counted_histogram,
+    histogram_in,
+    watched_columns,
+)
 from tondo.training.dataset import TrainingFrame
 from tondo.training.package import Package
-from tondo.training.package.baseline import Baseline, baseline_of, bins_of, text_bins, text_codes
-from tondo.training.package.columns import OTHER, _categories
+from tondo.training.package.answer import PROBABILITY
+from tondo.training.package.baseline import (
+    Baseline,
+    baseline_of,
+    bins_of,
+    text_bins,
+    text_codes,
+    with_codes,
+)
+from tondo.training.package.columns import OTHER, MatrixColumn, _categories
 from tondo.training.package.samples import rows_of
 
 Draw = Callable[[np.random.Generator, int], Any]
@@ -44,6 +58,11 @@ def uniform(low: float, high: float) -> Draw:
     return lambda r, n: r.uniform(low, high, n)
 
 
+def one_of(*values: float) -> Draw:
+    """Equally frequent values."""
+    return lambda r, n: r.choice(np.array(values, np.float64), n)
+
+
 def compared(training: Any, window: Any, policy: DriftPolicy | None = None) -> FeatureDrift:
     """The report on one column of numbers or texts."""
     if training.dtype.kind == "U":
@@ -51,7 +70,7 @@ def compared(training: Any, window: Any, policy: DriftPolicy | None = None) -> F
         categories = _categories(old, 100)
         bins, window = text_bins(old, categories), text_codes(new, categories)
     else:
-        bins = bins_of(training)
+        bins = with_codes(bins_of(training), training)
     reference = histogram_in(bins)
     return check({"x": reference}, {"x": reference.count(window)}, policy).features[0]
 
@@ -78,6 +97,11 @@ CHANGES = {
         uniform(4e9, 4e9 + 30),
         sometimes(0.03, always(4e9 + 40), uniform(4e9, 4e9 + 30)),
     ],
+    "a new status code": [
+        one_of(200, 404, 500),
+        sometimes(0.03, always(403), one_of(200, 404, 500)),
+    ],
+    "the next store": [one_of(*range(60)), sometimes(0.03, always(60), one_of(*range(60)))],
     "a large constant": [always(4e9), always(4e9 + 1)],
     "one new text among many rare ones": [
         lambda r, n: r.zipf(1.15, n).astype(str),
@@ -100,6 +124,8 @@ STEADY: dict[str, Draw] = {
     "normal": lambda r, n: r.normal(size=n),
     "heavy tails": lambda r, n: r.standard_cauchy(n),
     "counts": lambda r, n: r.poisson(0.2, n).astype(float),
+    "codes": one_of(*range(0, 90, 5)),
+    "rare codes": lambda r, n: 10.0 * r.geometric(0.3, n),
     "mostly zero": sometimes(0.03, lambda r, n: r.lognormal(0, 2, n), always(0)),
     "rare flag": sometimes(0.002, always(0), always(1)),
     "mostly missing": sometimes(0.1, lambda r, n: r.lognormal(0, 2, n), always(np.nan)),
@@ -195,3 +221,24 @@ def test_baselines_with_and_without_limits_are_read() -> None:
     (column,) = check({"x": old}, {"x": old.count(np.array([-1e9, 1e9] * 100))}).features
     assert (column.outside, column.drifted) == (None, False)
     assert replace(column, psi=1.0).drifted
+
+
+def test_replicas_count_new_codes() -> None:
+    """As the rows of the log do, and after the baseline was stored."""
+    random = np.random.default_rng(0)
+    stores = one_of(3, 17, 40)(random, 900)
+    stored = Baseline({"store": with_codes(bins_of(stores), stores)}, {"": bins_of([0.2, 0.4])})
+    baseline = baseline_of(orjson.loads(orjson.dumps(stored.data())))
+    window = np.array([3, 17, 40, 18, 18, 17.5, -9, 99, np.nan])
+    watched = watched_columns([MatrixColumn("store", col("store"))], baseline, PROBABILITY)
+    counts = watched.counts(window[:, None].astype(np.float32), np.zeros(len(window)))
+    reference = histogram_in(baseline.features["store"])
+    counted = counted_histogram(reference, counts[0].tolist())
+    assert (counted.outside, counted.missing) == (5, 1)
+    assert counted == reference.count(window)
+
+
+def test_a_count_that_changes_daily_has_no_codes() -> None:
+    """It has few values too, but new ones are normal."""
+    daily = np.repeat(np.random.default_rng(0).integers(200, 400, 60), 100).astype(float)
+    assert not with_codes(bins_of(daily), daily).codes

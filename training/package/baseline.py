@@ -30,6 +30,9 @@ _PRECISION = 1e-6
 """Smaller relative differences are rounding errors, unless they tell whole numbers apart."""
 _OUTLIERS, _GAP = 0.005, 2
 """The largest share of outliers at each end, and their distance in ranges of the other values."""
+_MOST_CODES, _ROWS_PER_CODE = 256, 10
+_MOST_NEW_CODES = 0.05
+"""Numbers that keep taking new values during training are counts or amounts, not codes."""
 _LARGEST = float(np.finfo(np.float64).max)
 Limits = tuple[float, float]
 
@@ -41,6 +44,7 @@ class Bins:
     Values that are not in ``(limits[0], limits[1]]`` are unlike any in training: numbers beyond its
     range, or, if it ``has_texts``, the code of unknown texts. ``outside`` of the counted values
     would be like that if they were new, and ``commonest`` have the most frequent unknown text.
+    With ``codes``, the few whole numbers that training had, all other values are like that too.
     Packages of earlier releases have no limits, and count unknown texts as missing.
     """
 
@@ -51,6 +55,7 @@ class Bins:
     outside: int = 0
     has_texts: bool = False
     commonest: int = 0
+    codes: tuple[float, ...] = ()
 
     @property
     def missing_rate(self) -> float:
@@ -75,6 +80,9 @@ class Baseline:
         """JSON data, which ``baseline_of`` converts back."""
         data = asdict(self)
         scores = data.pop("scores")
+        for bins in (*data["features"].values(), *scores.values()):
+            if not bins["codes"]:
+                del bins["codes"]
         return {**data, "score": scores[""]} if "" in scores else {**data, "scores": scores}
 
 
@@ -93,6 +101,7 @@ def _bins(data: Mapping[str, Any]) -> Bins:
     if (limits := data.get("limits")) is None:
         return bins
     bins = replace(bins, limits=tuple(limits), outside=data["outside"], has_texts=data["has_texts"])
+    bins = replace(bins, codes=tuple(data.get("codes", ())))
     return replace(bins, commonest=data.get("commonest", bins.outside if bins.has_texts else 0))
 
 
@@ -107,6 +116,28 @@ def bins_of(values: npt.ArrayLike) -> Bins:
     if not usual.size:
         return bins
     return replace(bins, limits=_limits(usual), outside=len(present) - len(usual))
+
+
+def with_codes(bins: Bins, values: Floats) -> Bins:
+    """Adds the distinct values if they look like codes, such as the numbers of a few stores.
+
+    ``values`` are in the order of time. The share of new codes in their last quarter is what later
+    rows may have by chance.
+    """
+    present = values[~np.isnan(values)]
+    codes, first, rows = np.unique(present, return_index=True, return_counts=True)
+    is_few = len(codes) <= min(_MOST_CODES, len(present) / _ROWS_PER_CODE)
+    if bins.limits is None or not is_few or not np.isfinite(codes).all() or (codes % 1).any():
+        return bins
+    low, high = bins.limits
+    if math.floor(high) - math.floor(low) == ((codes > low) & (codes <= high)).sum():
+        return bins  # the limits admit no other whole number
+    earlier = len(present) * 3 // 4
+    share = rows[first >= earlier].sum() / (len(present) - earlier)
+    if share > _MOST_NEW_CODES:
+        return bins
+    expected = max(round(share * len(present)), int(rows[rows <= 2].sum()))
+    return replace(bins, codes=tuple(codes.tolist()), outside=max(bins.outside, expected))
 
 
 def _without_outliers(ordered: Floats) -> Floats:
