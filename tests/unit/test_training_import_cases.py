@@ -33,7 +33,7 @@ from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.class_matching import ClassOptions, confirm_match, match_classes
 from tondo.training.package.contributions import contributions
 from tondo.training.package.own_code.estimator import answers
-from tondo.training.trainers.estimators import pickled
+from tondo.training.trainers.estimators import converters, pickled
 
 OWN, FAMILY = draw_rows(1, is_family=False), draw_rows(2, is_family=True)
 OWN = OWN.astype({"amount": float, "price": float, "items": int, "store": int, "stamp": int})
@@ -365,3 +365,58 @@ def test_a_one_vs_all_model_is_not_called_damaged(form: str, tmp_path: Path) -> 
     case.rows["y"] = np.arange(len(FAMILY)) % 3
     with pytest.raises(BadInput, match="objective multiclassova scores each class on its own"):
         imported(case, tmp_path)
+
+
+def test_a_one_vs_all_model_in_a_pipeline_is_not_called_damaged(tmp_path: Path) -> None:
+    """Its own probabilities do not add up to 1, so running it as Python would not help."""
+    last = lightgbm.LGBMClassifier(objective="multiclassova", verbose=-1, **TREES)
+    last.set_params(learning_rate=0.3, is_unbalance=True)
+    model = make_pipeline(StandardScaler(), last).fit(OWN[["items"]], np.arange(len(OWN)) % 3)
+    totals = model.predict_proba(FAMILY[["items"]].astype(float)).sum(axis=1)
+    assert np.abs(totals - 1).max() > 0.02
+    case = case_of(model, tmp_path / "m.joblib", ["items"], "classes")
+    case.rows["y"] = np.arange(len(FAMILY)) % 3
+    with pytest.raises(BadInput, match="does not answer with probabilities") as refused:
+        imported(case, tmp_path)
+    assert "objective multiclass" in refused.value.hint
+
+
+def framework_of(case: Case) -> str:
+    """The framework that would serve a pickle."""
+    _, dataset, options = prepared(case, case.file.parent)
+    return pickled.unpickled_model(case.file, dataset, options).framework
+
+
+def test_any_error_of_a_conversion_leaves_the_model_in_python(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Also one that no converter announces."""
+    monkeypatch.setattr(converters, "route_missing_values", lambda *_: {}["nodes"])
+    model = RandomForestClassifier(**TREES).fit(OWN[["items"]].to_numpy(), LATE)
+    assert framework_of(case_of(model, tmp_path / "m.joblib", ["items"])) == "python"
+
+
+@pytest.mark.parametrize(("boosting", "framework"), [("gbdt", "onnx"), ("rf", "python")])
+def test_tiny_values_are_compared_by_their_size(
+    boosting: str, framework: str, tmp_path: Path
+) -> None:
+    """The ONNX copy of LightGBM's forest is 20 times too small, but within 1e-4 of it."""
+    last = lightgbm.LGBMRegressor(boosting_type=boosting, colsample_bytree=0.7, verbose=-1, **TREES)
+    model = make_pipeline(StandardScaler(), last).fit(OWN[["items"]], OWN["items"] * 1e-6)
+    case = case_of(model, tmp_path / "m.joblib", ["items"], "value")
+    case.rows["y"] = FAMILY["items"].astype(float) * 1e-6
+    assert framework_of(case) == framework
+
+
+def cleaned(rows: pd.DataFrame, method: str) -> pd.DataFrame:
+    """Calls a method of each text."""
+    return rows.fillna("").map(lambda text: getattr(text, method)())
+
+
+@pytest.mark.parametrize("method", ["lower", "upper", "strip"])
+def test_a_step_that_cleans_texts_is_not_replaced_by_a_table(method: str, tmp_path: Path) -> None:
+    """The table would read "LIMA" or "lima " as an unknown city."""
+    clean = FunctionTransformer(cleaned, kw_args={"method": method})
+    columns = make_column_transformer((make_pipeline(clean, ONE_HOT), ["city"]))
+    model = make_pipeline(columns, LogisticRegression()).fit(OWN[["city"]], LATE)
+    assert framework_of(case_of(model, tmp_path / "m.joblib", ["city"])) == "python"

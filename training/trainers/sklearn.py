@@ -125,6 +125,10 @@ def model_of(
             check_equal(fitted, reference, dataset, expected, columns)
         except (BadInput, DamagedData) as error:
             why = why or error.what
+        except MemoryError:
+            raise
+        except Exception as error:  # converters raise anything, and the estimator needs none
+            why = why or f"it cannot be converted: {reason(error)}"
         else:
             break
     else:
@@ -194,6 +198,12 @@ def _answers(reference: Reference, dataset: Dataset, part: str) -> Floats:
         raise BadInput(
             f"{name} returns NaN or infinity for some of the family's rows",
             "Check that its steps can handle the range of each column, and missing values.",
+        )
+    if why := answer.why_invalid(scores):
+        raise BadInput(
+            f"{name} does not answer with probabilities: {why}",
+            "For a one-vs-all model, fit it with the objective multiclass. Otherwise turn its "
+            "scores into probabilities in a class of your own: see custom_model.",
         )
     return scores
 

@@ -27,6 +27,7 @@ Typed = Callable[[Any], Any]
 _MATRIX = "matrix"
 _MOST_CELLS = 5_000_000
 """The most numbers in the tables of a model."""
+_VARIED_TEXTS = 20
 
 
 class NotConvertible(BadInput):
@@ -140,7 +141,7 @@ def _tables(
             raise NotConvertible(f"{name} cannot transform an unknown or missing text") from error
         new, made[-1] = np.split(made[-1], [len(probes)])
         if not np.array_equal(new, np.broadcast_to(made[-1][-2], new.shape), equal_nan=True):
-            raise NotConvertible(f"{name} reads the words of texts")
+            raise NotConvertible(f"{name} reads the words of texts, or cleans them")
     own = [np.any(table != table[0], axis=0) for table in made]
     if np.sum(own, axis=0).max(initial=0) > 1:
         raise NotConvertible(f"{name} combines several texts")
@@ -150,10 +151,14 @@ def _tables(
 
 
 def _unknown(texts: Sequence[str]) -> list[str]:
-    """Texts that resemble the known ones."""
-    some = texts[:10]
-    made = [*(f"{a} {b}" for a, b in pairwise(some)), *(f"{text}s" for text in some)]
-    return [text for text in made if text not in {*texts}]
+    """Texts that resemble the known ones, as a step that cleans or splits texts would notice."""
+    known, some = {*texts}, texts[:: max(1, len(texts) // _VARIED_TEXTS)]
+    made = [f"{a} {b}" for a, b in pairwise(some)]
+    for text in some:
+        made += [text.upper(), text.lower(), text.title(), text[:-1], text[1:]]
+        made += [f"{text}{end}" for end in ("s", " ", ".", "\u0301")]
+        made += [f"{start}{text}" for start in ("x", " ", "0")]
+    return [text for text in dict.fromkeys(made) if text not in known]
 
 
 def _dense(values: Any) -> Floats:

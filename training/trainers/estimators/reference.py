@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
+from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import (
     MatrixColumn,
@@ -71,15 +72,32 @@ def check_equal(
         file.write_bytes(fitted.model)
         check_structure(fitted.framework, file, len(input_names(fitted.columns)))
         runtime = open_runtime(fitted.framework, Path(folder), dataset.answer)
-    matrix = compile_table(dataset.plan, fitted.columns)(dataset.validate.table)
-    _compare(runtime, matrix, dataset.answer.in_order(expected), "the validation rows", fitted)
+    scale = _scale(expected, dataset.answer)
+
+    def compare(matrix: Any, right: Floats, rows: str) -> None:
+        if len(matrix):
+            _compare(runtime, matrix, dataset.answer.in_order(right), scale, rows, fitted)
+
+    prepare = compile_table(dataset.plan, fitted.columns)
+    compare(prepare(dataset.validate.table), expected, "the validation rows")
     for probe in probes(dataset.frame("validate"), columns):
         right = _answers(reference, probe)
         if right is not None:
             is_answered = np.isfinite(right).reshape(len(right), -1).all(axis=1)
             matrix = _matrix(fitted.columns, probe.rows)[is_answered]
-            right = dataset.answer.in_order(right[is_answered])
-            _compare(runtime, matrix, right, probe.about, fitted)
+            compare(matrix, right[is_answered], probe.about)
+
+
+def _scale(expected: Floats, answer: Answer) -> Floats | float:
+    """The unit in which each part of the answer is compared.
+
+    The tolerance is absolute for scores below 1, so it would accept any answer for a label whose
+    values are all tiny.
+    """
+    if answer.kind in ("probability", "classes"):
+        return 1.0
+    largest = np.abs(expected).max(axis=0, initial=0.0)
+    return np.asarray(np.where(largest > 0, np.minimum(largest, 1.0), 1.0))
 
 
 def _answers(reference: Reference, probe: Probe) -> Floats | None:
@@ -92,12 +110,17 @@ def _answers(reference: Reference, probe: Probe) -> Floats | None:
         raise NotConvertible(f"it raises an error for {probe.about}: {error.what}") from error
 
 
-def _compare(runtime: Runtime, matrix: Any, right: Floats, rows: str, fitted: FittedModel) -> None:
-    if not len(matrix):
-        return
+def _compare(
+    runtime: Runtime,
+    matrix: Any,
+    right: Floats,
+    scale: Floats | float,
+    rows: str,
+    fitted: FittedModel,
+) -> None:
     form = "in ONNX" if fitted.framework == "onnx" else "as a model file"
     try:
-        largest = difference(right, runtime.predict(matrix))
+        largest = difference(right / scale, runtime.predict(matrix) / scale)
     except Exception as error:  # each runtime has errors of its own
         raise NotConvertible(f"{form}, it fails for {rows}: {reason(error)}") from error
     if largest > FLOAT32_TOLERANCE:
