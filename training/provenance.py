@@ -13,7 +13,7 @@ from tondo.training.package.digest import files_digest, files_of
 
 _LIBRARIES = (
     *("xgboost", "lightgbm", "torch", "onnxruntime", "onnxmltools"),
-    *("numpy", "pyarrow", "ray"),
+    *("scikit-learn", "skl2onnx", "scipy", "numpy", "pyarrow", "ray"),
 )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import math
 import subprocess
 import tarfile
 import tempfile
@@ -34,7 +35,9 @@ from tondo.training.compression.distillation import SERVED_ROWS, STUDENT_OF, stu
 from tondo.training.dataset import TrainingFrame
 from tondo.training.earlier_baseline import with_earlier_baseline
 from tondo.training.gallery import MemoryGallery, ModelVersion
-from tondo.training.package import load_package
+from tondo.training.package import Package, load_package
+from tondo.training.package.parity import RECORDED_TOLERANCE, difference
+from tondo.training.package.samples import scores_of
 from tondo.training.provenance import CodeState, code_state, environment
 from tondo.training.run import RunInputs, RunPorts, run_steps
 
@@ -207,10 +210,10 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> dict
         inputs = RunInputs(run.folder.name, {version.service: run.frame}, run.folder, CodeState(""))
         outputs = run_steps(run.model, inputs, ports, "assemble").outputs
         package = outputs["assemble"].value
-        if (digest := package.digest) != version.digest:
+        if package.digest != version.digest:
             package = with_earlier_baseline(package, outputs["prepare"].value)
         if package.digest != version.digest:
-            raise _different(version, digest)
+            raise _different(platform, version, package)
         was_lost = version.digest not in ports.artifacts
         ports.artifacts.put(package.path)
     if version.pruned_at is not None:
@@ -220,16 +223,35 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> dict
     return {"version": version.name, "digest": version.digest, "restored": was_lost}
 
 
-def _different(version: ModelVersion, digest: str) -> DamagedData:
+def _different(platform: Platform, version: ModelVersion, rebuilt: Package) -> DamagedData:
     then, now = version.lineage.environment, environment()
+    # A library that is not on record may have been the same, or was not installed.
     changed = [
-        f"{name} {then.get(name, 'missing')} → {now.get(name, 'missing')}"
-        for name in sorted({*then, *now})
-        if then.get(name) != now.get(name)
+        f"{name} {then[name]} → {now.get(name, 'missing')}"
+        for name in sorted(then)
+        if then[name] != now.get(name)
     ]
+    digests = f"{version.digest[:12]}…, but the rebuilt one {rebuilt.digest[:12]}…"
+    predictions = _prediction_difference(platform, version, rebuilt)
     return DamagedData(
-        f"{version.name} has the digest {version.digest[:12]}…, but the rebuilt one {digest[:12]}…",
+        f"{version.name} has the digest {digests}{predictions}",
         f"These libraries have changed since: {', '.join(changed)}."
         if changed
-        else "Code outside the model's folder, or the version of Tondo, has changed since.",
+        else "No recorded library has changed. Another processor or number of threads can round "
+        "differently. Or Tondo, another library, or code outside the model's folder has changed.",
     )
+
+
+def _prediction_difference(platform: Platform, version: ModelVersion, rebuilt: Package) -> str:
+    """A clause on how much the predictions differ; "" if the stored package cannot tell."""
+    try:
+        stored = load_package(platform.artifacts().path(version.digest), version.digest).samples()
+    except (NotFound, DamagedData):
+        return ""
+    largest = difference(scores_of(stored), scores_of(rebuilt.samples()))
+    if not math.isfinite(largest):
+        return ""
+    rows = f"; their predictions of {stored.num_rows} sample rows"
+    if largest <= RECORDED_TOLERANCE:
+        return f"{rows} are the same up to rounding"
+    return f"{rows} differ by up to {largest:.2g}"
