@@ -90,13 +90,7 @@ def _in_training_set(recorded: TrainingSet, model: CanvasModel, rows: pa.Table) 
         splits = [recorded.splits[name] for name in ("train", "validate")]
     except (OSError, KeyError, pa.ArrowInvalid):
         return None
-    shared = [
-        field.name
-        for field in spine.schema
-        if field.name in rows.column_names
-        and field.name not in (LABEL, ARRIVED)
-        and not pa.types.is_nested(field.type)
-    ]
+    shared = identity_columns(spine, rows)
     # A split by entity tests on unseen entities, so they must be new to the champion as well.
     entity = model.split.columns
     is_by_entity = isinstance(splits[0], EntitySplit) and entity and set(entity) <= set(shared)
@@ -104,11 +98,22 @@ def _in_training_set(recorded: TrainingSet, model: CanvasModel, rows: pa.Table) 
     if not columns:
         return None
     learned = pa.concat_tables(rows_of(spine, recorded.time_column, split) for split in splits)
-    is_learned = pc.is_in(_identities(rows, columns), _identities(learned, columns))
+    is_learned = pc.is_in(identities(rows, columns), identities(learned, columns))
     return np.asarray(is_learned, np.bool_)
 
 
-def _identities(rows: pa.Table, columns: Sequence[str]) -> Any:
+def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
+    """The columns by which the rows of a spine can be recognized among others."""
+    return [
+        field.name
+        for field in spine.schema
+        if field.name in rows.column_names
+        and field.name not in (LABEL, ARRIVED)
+        and not pa.types.is_nested(field.type)
+    ]
+
+
+def identities(rows: pa.Table, columns: Sequence[str]) -> Any:
     """A text for each row, equal for rows with the same values in these columns."""
     texts = []
     for column in rows.select(columns).columns:

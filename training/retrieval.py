@@ -44,7 +44,7 @@ def judged(package: Package, items: pa.Table | None) -> Runtime:
     With ``items``, a score is the place of the row's item among them, from 0, or NaN if it was not
     measured.
     """
-    runtime: Any = package.open_runtime()
+    runtime: Any = package.shared_runtime()
     return runtime if items is None else _Places(runtime, package.prepare_table(items))
 
 

@@ -94,6 +94,10 @@ class RunInputs:
     """How much worse than the champion, as a share, a version may be whatever its gates allow."""
     champion_recorded: Mapping[str, float | None] = field(default_factory=dict)
     """The champion's metrics on its own test rows."""
+    label: str = ""
+    """The definition of the label as text, which the version records."""
+    label_change: str = ""
+    """How the label differs from the champion's, which is then not compared."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -136,8 +140,21 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     package: Package = stepper.outputs["assemble"].value
     validate = partial(validate_in_child, package.path, package.digest)
     validation = stepper.once("validate", [package.digest], lambda: with_retries(validate))
+    with package.sharing(with_retries(package.open_runtime)):
+        return _evaluate_and_register(stepper, frames, inputs, ports, validation.resident_bytes)
+
+
+def _evaluate_and_register(
+    stepper: Stepper,
+    frames: Mapping[str, TrainingFrame],
+    inputs: RunInputs,
+    ports: RunPorts,
+    resident_bytes: int,
+) -> RunResult:
+    """The rest of a run whose package is validated. ``frames`` are those of its baselines."""
+    context, model = stepper.context, stepper.context.model
     stepper.run_until("evaluate")
-    dataset, fitted, _, evaluation = (stepper.outputs[name].value for name in STEPS)
+    dataset, fitted, package, evaluation = (stepper.outputs[name].value for name in STEPS)
     foreign = _foreign(model, dataset)
     stepper.remarks.extend(_own_training_remarks(model, inputs))
     stepper.remarks.extend(filter(None, (overlap(model, dataset), foreign, fitted.remark)))
@@ -172,7 +189,7 @@ def run_model(model: CanvasModel, inputs: RunInputs, ports: RunPorts) -> RunResu
     )
     context.report(Progress("register"))
     ports.commit()
-    draft = _draft(context, inputs, dataset, package, validation.resident_bytes)
+    draft = _draft(context, inputs, dataset, package, resident_bytes)
     of_baselines = [
         Metric(f"{model.metric}_of_{name}", each.value(model.metric))
         for name, each in baselines.items()
@@ -217,7 +234,7 @@ def _gated(
 ) -> tuple[Comparison, Decision, list[str]]:
     """The comparison with the champion, the decision of the gates, and remarks on them."""
     read = dataset.read_by(package)
-    runtime = with_retries(lambda: judged(package, items_of(dataset)))
+    runtime = judged(package, items_of(dataset))
     scores = runtime.predict(read.test.matrix)
     dataset.answer.check(scores)  # a model's own evaluate step may not have
 
@@ -226,7 +243,9 @@ def _gated(
 
     constant = check_against_constant(model, dataset, scores, validation_scores)
     comparison = Comparison()
-    if inputs.champion and (foreign := _foreign(model, dataset)):
+    if inputs.champion and inputs.label_change:
+        comparison = Comparison(problem=f"{inputs.label_change}, so the two are not comparable")
+    elif inputs.champion and (foreign := _foreign(model, dataset)):
         comparison = Comparison(problem=foreign)
     elif inputs.champion:
         champion = Champion(inputs.champion, inputs.champion_learned, inputs.join)
@@ -325,6 +344,7 @@ def _draft(
             "entities": dict(plan.key_columns),
             "request": dict(plan.request_columns),
             "features": [column.name for column in dataset.columns],
+            **({"label": inputs.label} if inputs.label else {}),
             **_left_out(model, dataset),
             **moved_end(model, dataset),
         },

@@ -17,6 +17,7 @@ from tondo.training.dataset import Split
 from tondo.training.evaluation import outcomes
 from tondo.training.evaluation_page.numbers import difference
 from tondo.training.gallery import ModelVersion, check_whole
+from tondo.training.label_change import Label, label_change
 from tondo.training.learned_rows import learned_rows
 from tondo.training.metrics import MEASURES, Outcomes
 from tondo.training.package import Package, load_package
@@ -30,10 +31,14 @@ def measure_difference(
     """The primary metric of both on the test rows of the newer one, and the difference.
 
     Rows that the older one has learned from are left out. ``low`` and ``high`` are the ends of the
-    95% interval. Raises BadInput if too few rows remain, if the older version answers something
-    else or reads other features, and whatever ``recorded_run`` does.
+    95% interval. Raises BadInput if too few rows remain, if the older version learned another
+    label, answers something else or reads other features, and whatever ``recorded_run`` does.
     """
     newer, older = sorted((first, second), key=lambda version: -version.created_at)
+    old, new = (Label(each.target, each.lineage.training_set) for each in (older, newer))
+    if why := label_change(old, new, platform.home.training_sets):
+        what = f"{older.name} and {newer.name} are not comparable, because {why}"
+        raise BadInput(what, "Compare versions that learned the same label.")
     packages = {v.name: _package(platform, v) for v in (first, second)}
     advance("find the rows", 0, 0)
     with recorded_run(platform, newer) as run:

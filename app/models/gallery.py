@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.production import held
+from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.runs import is_open
 from tondo.app.control.specs import CHAMPION
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
@@ -132,7 +133,7 @@ def move_alias(
         is_judged = alias == CHAMPION and not force and current != version.version
         why, remark = "", ""
         if alias == CHAMPION and current is not None:
-            remark = _uncompared(version, find_version(gallery, f"{version.family}:{current}"))
+            remark = replacement_warning(version, gallery.get(version.family, current))
         if is_judged:
             with platform.catalog() as catalog:
                 if is_open(catalog, version):
@@ -152,21 +153,6 @@ def move_alias(
     with control(platform, who) as commands:
         alias_move: Data = commands.ask("move_alias", {**move, **about})
     return {**alias_move, "remarks": [remark]} if remark else alias_move
-
-
-def _uncompared(version: ModelVersion, champion: ModelVersion) -> str:
-    """A warning if neither version was trained against the other; "" if one was."""
-    if champion.version in version.lineage.parents or version.version in champion.lineage.parents:
-        return ""
-    ours, theirs = (
-        "no score" if each.primary is None else f"{each.primary_metric} {each.primary:.4f}"
-        for each in (version, champion)
-    )
-    return (
-        f"{version.name} ({ours}) was never compared with {champion.name} ({theirs}), the champion "
-        "that it replaces. Each score is from that version's own test rows. To measure both on "
-        f"the same rows: tondo models compare {version.name} {champion.name}"
-    )
 
 
 def label(platform: Platform, reference: str, labels: Mapping[str, str | None], who: str) -> Data:

@@ -10,7 +10,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from tondo.app.control.feature_text import written
 from tondo.app.control.production import in_production
+from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.runs import (
     CANCELLED,
     FAILED,
@@ -44,8 +46,10 @@ from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel
+from tondo.training.comparison import frame_of
 from tondo.training.elsewhere import IMPORTED
 from tondo.training.gallery import Gallery, ModelVersion, aliases_of
+from tondo.training.label_change import Label, label_change
 from tondo.training.learnable_rows import check_left_out, with_fixed_split
 from tondo.training.learned_rows import learned_rows
 from tondo.training.package import load_package
@@ -187,7 +191,12 @@ class Run:
         result = run_model(model, inputs, ports)
         if self.request.search is not None:
             add_to_report(result.report)
+        replaced = aliases_of(gallery.history(model.family)).get(CHAMPION)
         promoted = self._promoted(result, gallery)
+        # Another version may have become champion while this one was trained.
+        if promoted and replaced is not None and replaced not in inputs.parents:
+            warning = replacement_warning(result.version, gallery.get(model.family, replaced))
+            result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
         offline = not_online(self.platform, inputs.plans[self.model.service])
         data = results.registered(result, self.request.run_id, promoted)
         return data | {"toMaterialize": offline, "inputs": digest}
@@ -228,11 +237,12 @@ class Run:
             inputs = self.recorded_inputs
             join = rows.champion_join(inputs.frames.values())
             inputs = replace(inputs, champion=champion, champion_learned=learned, join=join)
-            return replace(inputs, most_lost=most_lost, champion_recorded=recorded)
+            inputs = replace(inputs, most_lost=most_lost, champion_recorded=recorded)
+            return self._with_label(inputs, version)
         plans = rows.plans()
         frames = rows.frames(plans, champion, gallery)
         number = aliases_of(gallery.history(self.model.family)).get(CHAMPION)
-        return RunInputs(
+        inputs = RunInputs(
             run_id=self.request.run_id,
             frames=frames,
             folder=self.folder,
@@ -246,6 +256,23 @@ class Run:
             most_lost=most_lost,
             champion_recorded=recorded,
         )
+        return self._with_label(inputs, version)
+
+    def _with_label(self, inputs: RunInputs, champion: ModelVersion | None) -> RunInputs:
+        """Adds the label's definition, and how it differs from the champion's."""
+        definition = ", ".join(
+            f"{name}={written(label)}" if name else written(label)
+            for name, label in self.model.spine.labels().items()
+        )
+        if champion is None or self.request.is_trial:
+            return replace(inputs, label=definition)
+        frame = frame_of(self.model.service, inputs.frames, inputs.plans)
+        change = label_change(
+            Label(champion.target, champion.lineage.training_set),
+            Label(definition, str(frame.record.get("id", ""))),
+            self.platform.home.training_sets,
+        )
+        return replace(inputs, label=definition, label_change=change)
 
     def _caching(self) -> Caching | None:
         """The cache of step outputs; none for an imported file, which no step has made."""

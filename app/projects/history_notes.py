@@ -1,13 +1,18 @@
-"""Adds to a plan what the stored rows mean for new and changed views."""
+"""Adds to a plan what stored rows mean for views, and stored versions for deployments."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from tondo.app.control.plan import CREATE, MEANING
+from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.resources import Resource
+from tondo.app.control.specs import reference_of
+from tondo.app.control.visibility import Visibility
+from tondo.app.errors import NotFound
 from tondo.app.platform.compose import Platform
 from tondo.features.definitions import FeatureView
 
@@ -15,7 +20,10 @@ Data = dict[str, Any]
 
 
 def with_history_notes(platform: Platform, resources: Sequence[Resource], planned: Data) -> Data:
-    """The plan with consequences for views that read empty columns or contradictory facts."""
+    """The plan with consequences for views that read empty columns or contradictory facts.
+
+    It also warns of deployments that move to a version which was not compared with their last.
+    """
     views = {each.name: each for each in resources if each.kind == "FeatureView"}
     changes: list[Data] = []
     tables: set[str] | None = None
@@ -27,7 +35,29 @@ def with_history_notes(platform: Platform, resources: Sequence[Resource], planne
             if isinstance(view, FeatureView) and view.source.table in tables:
                 notes += _notes(platform, view)
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
-    return {**planned, "changes": changes}
+    warnings = [*planned["warnings"], *_replacement_warnings(platform, resources)]
+    return {**planned, "changes": changes, "warnings": warnings}
+
+
+def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> Iterator[str]:
+    deployments = [each for each in resources if each.kind == "Deployment"]
+    if not deployments:
+        return
+    with platform.catalog() as catalog, platform.gallery() as gallery:
+        visibility = Visibility(platform.identity, catalog.resources("Project"))
+        applied = {each.name: each.spec for each in catalog.resources("Deployment")}
+        for deployment in deployments:
+            new = deployment.spec
+            old, family = applied.get(deployment.name, new), new["family"]
+            if old["family"] != family or old["version"] == new["version"]:
+                continue
+            stored = catalog.find("ModelFamily", family)
+            if not (visibility.includes(stored.resource) if stored else visibility.is_complete):
+                continue
+            with suppress(NotFound):  # a version may be trained after it is named
+                versions = (gallery.get(family, reference_of(s["version"])) for s in (new, old))
+                if warning := replacement_warning(*versions):
+                    yield f"{deployment.address}: {warning}"
 
 
 def _notes(platform: Platform, view: FeatureView) -> Iterator[str]:

@@ -7,17 +7,19 @@ counts as done, even if somebody has changed it back.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from tondo.app.control.alert_book import AlertBook
 from tondo.app.control.alerts import Alert
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.production import was_champion
+from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.resources import Resource
 from tondo.app.control.runs import held_by
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.control.specs import CHAMPION, reference_of
-from tondo.app.errors import Conflict
+from tondo.app.errors import Conflict, NotFound
 from tondo.app.models.request import RunRequest
 from tondo.app.rules.feed import Firing
 from tondo.app.rules.happenings import RULE, Registry
@@ -82,7 +84,8 @@ class Actions:
             self._refuse_unproved(version)
         about = {"actor": rule.address, "reason": firing.why}
         self.gallery.move_alias(firing.family, firing.alias, firing.version, current, **about)
-        return done
+        replaced = [current] if firing.alias == CHAMPION and current is not None else []
+        return self._with_warnings(done, version, replaced)
 
     def _deploy(self, rule: Resource, firing: Firing) -> str:
         """Sets the version of the deployments that name one by its number."""
@@ -108,7 +111,16 @@ class Actions:
             return f"{_listed(pinned)} has this version or a newer one"
         changed = [replace(each, spec={**each.spec, "version": firing.version}) for each in due]
         self.commands.apply(**apply_arguments(changed, []), actor=rule.address, reason=firing.why)
-        return f"{_listed(due)} has this version now"
+        done, replaced = f"{_listed(due)} has this version now", [numbers[d.address] for d in due]
+        return self._with_warnings(done, self.gallery.get(firing.family, firing.version), replaced)
+
+    def _with_warnings(self, done: str, version: ModelVersion, replaced: Iterable[int]) -> str:
+        """Adds a warning for each replaced version that the new one was not compared with."""
+        texts = [done]
+        for number in sorted(set(replaced)):
+            with suppress(NotFound):  # a deployment may name a version that does not exist
+                texts.append(replacement_warning(version, self.gallery.get(version.family, number)))
+        return "; warning: ".join(filter(None, texts))
 
     def _retire(self, rule: Resource, firing: Firing) -> str:
         """Deletes the deployments of the family."""

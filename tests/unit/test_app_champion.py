@@ -28,6 +28,12 @@ from tests.learnable_flights import flights_model
 SPINE = Spine("lake.payments", time="paid_at", label=col("amount") > 10.0, served={served!r})
 MODEL = flights_model(family="shop.fraud", service="fraud", spine=SPINE, rounds=5)
 """
+PINNED = """
+apiVersion: tondo/v1
+kind: Deployment
+metadata: {{name: pinned}}
+spec: {{family: shop.fraud, version: {version}}}
+"""
 
 
 def payments() -> pa.Table:
@@ -128,6 +134,17 @@ def test_doubtful_changes_of_champion_come_with_a_warning(tondo: Any, shop: Path
         for version in (3, 2):  # 3 was trained against 2
             ran = tondo("models", "promote", f"shop.fraud:{version}")
             assert (ran.code, "never compared" in ran.err) == (0, False)
-        model.write_text(MODEL.format(served="").replace("> 10.0", "<= 10.0"))
-        remarks = tondo(*train, "-o", "json").data["remarks"]
-    assert f"but {second['value']:.4f} on its own. The label" in " ".join(remarks)
+        for number, is_warned in ((2, False), (3, False), (1, True)):
+            (shop / "pinned.yaml").write_text(PINNED.format(version=number))
+            plan = tondo("plan", shop / "pinned.yaml", "-o", "json").data
+            assert ("never compared with shop.fraud:3" in str(plan["warnings"])) == is_warned
+            assert tondo("apply", shop / "pinned.yaml", "--yes").code == 0
+        model.write_text(MODEL.format(served="").replace("> 10.0", "> 10"))
+        assert not tondo(*train, "-o", "json").data["notCompared"]
+        model.write_text(MODEL.format(served="").replace("> 10.0", "> 11.0"))
+        other = tondo(*train, "--promote", "-o", "json").data
+        assert (other["champion"], other["promoted"]) == (None, False)
+        assert "from (amount > 10.0) to (amount > 11.0), so the two are not comp" in other["why"]
+        assert "not comparable" in tondo("models", "compare", "shop.fraud:2", "shop.fraud:5").err
+        forced = tondo("models", "promote", "shop.fraud:5", "--force", "--reason", "new label")
+        assert "warning: shop.fraud:5 predicts (amount > 11.0), but" in forced.err

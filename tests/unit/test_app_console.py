@@ -34,6 +34,7 @@ PAGES = {
     "/models?find=auc>0.75": "shop.fraud:2",
     "/models?find=nonsense": "nonsense",
     "/models/shop.fraud:2": "Beside the champion",
+    "/models/shop.fraud:2?": "was never compared with shop.fraud:1",
     "/features": "2 features",
     "/features?text=mean": "1 feature with these words",
     "/features/spending": "Affected by a change",

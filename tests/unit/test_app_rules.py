@@ -55,7 +55,9 @@ def test_a_better_version_is_promoted(bench: Ruled) -> None:
         bench.look()
         champions.append(bench.champion)
     assert champions == [1, 1, 3, 3]
-    assert bench.why("Acted") == f"promote: {FAMILY}:3: it is now champion"
+    done, _, warning = bench.why("Acted").partition("; warning: ")
+    assert done == f"promote: {FAMILY}:3: it is now champion"
+    assert f"was never compared with {FAMILY}:1" in warning
     assert "metrics.auc is missing, champion.metrics.auc is 0.75" in bench.why("Waited")
     move = bench.gallery.history(FAMILY)[-1]
     assert (move.actor, move.to) == ("Rule/rule", 3)

@@ -85,6 +85,11 @@ class ModelVersion:
         """``family:version``."""
         return f"{self.family}:{self.version}"
 
+    @property
+    def target(self) -> str:
+        """The definition of the label that it learned, as text; "" for earlier releases."""
+        return str(self.inputs.get("label", ""))
+
     def package(self, part: str = "") -> str:
         """The address of the package, or of one of its parts, such as ``item`` of two towers."""
         return f"{self.digest}/{part}" if part else self.digest

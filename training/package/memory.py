@@ -53,7 +53,7 @@ def resident_bytes(package: Package) -> int:
 def profile_of(package: Package) -> dict[str, float]:
     """Median CPU microseconds for one row, matrix included, and for each of a batch, and bytes."""
     rows = rows_of(package.plan, package.samples().slice(0, _TRIES))
-    runtime = package.open_runtime()
+    runtime = package.shared_runtime()
     package.warm(runtime)
 
     def median_us(batches: Sequence[Sequence[tuple[object, ...]]]) -> float:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -47,6 +48,7 @@ class Package:
     prepare: PrepareRows
     prepare_table: PrepareTable
     prepare_many: PrepareMany
+    _shared: list[Runtime] = field(default_factory=list, init=False, repr=False)
 
     @property
     def plan(self) -> ServicePlan:
@@ -66,6 +68,19 @@ class Package:
     def open_runtime(self) -> Runtime:
         """Loads the model with the runtime that the parity check chose."""
         return open_runtime(self.manifest.parity.served, self.path, self.manifest.answer)
+
+    @contextmanager
+    def sharing(self, runtime: Runtime) -> Iterator[None]:
+        """Lets ``shared_runtime`` return this runtime until the block ends, and then closes it."""
+        self._shared.append(runtime)
+        try:
+            yield
+        finally:
+            self._shared.pop().close()
+
+    def shared_runtime(self) -> Runtime:
+        """A runtime that the caller must not close. Starting a model's process takes seconds."""
+        return self._shared[-1] if self._shared else self.open_runtime()
 
     def samples(self) -> pa.Table:
         """Sample rows of service outputs, with the ``prediction`` that each must get."""

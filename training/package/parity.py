@@ -11,7 +11,13 @@ from tondo.features.errors import DamagedData
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.manifest import Parity
-from tondo.training.package.runtimes import FILES, lightgbm_trees, open_runtime, xgboost_trees
+from tondo.training.package.runtimes import (
+    FILES,
+    Runtime,
+    lightgbm_trees,
+    open_runtime,
+    xgboost_trees,
+)
 from tondo.training.package.runtimes.flattening import Forest, flatten
 from tondo.training.package.structure.forest import LEAF
 from tondo.training.package.structure.ubjson import read_ubjson
@@ -64,15 +70,20 @@ def decide_parity(
 
 
 def check_parity(
-    folder: Path, kind: str, rows: Matrix, expected: Floats | None, answer: Answer = PROBABILITY
+    folder: Path,
+    kind: str,
+    rows: Matrix,
+    expected: Floats | None,
+    answer: Answer = PROBABILITY,
+    runtime: Runtime | None = None,
 ) -> Parity:
     """Compares the scores of a model that needs no conversion with those of its trainer.
 
-    Raises DamagedData if they differ.
+    ``runtime`` is the model's, if it is open already. Raises DamagedData if they differ.
     """
     if expected is None:
         return Parity(kind, 0, None, "the trainer's scores are not known")
-    scores = open_runtime(kind, folder, answer).predict(rows)
+    scores = (runtime or open_runtime(kind, folder, answer)).predict(rows)
     largest = difference(answer.in_order(expected), scores)
     if largest > (FLOAT32_TOLERANCE if kind == "onnx" else TOLERANCE):
         raise DamagedData(

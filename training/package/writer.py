@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -28,7 +29,7 @@ from tondo.training.package.package import (
     load_package,
 )
 from tondo.training.package.parity import check_parity, decide_parity
-from tondo.training.package.runtimes import FILES, open_runtime
+from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.samples import outputs_of, write_samples
 from tondo.training.package.towers import sides_of
 
@@ -77,9 +78,9 @@ def write_package(folder: Path, content: PackageContent) -> Package:
     (folder / FILES[content.framework]).write_bytes(content.model)
     outputs = outputs_of(content.plan, content.samples)
     matrix = compiler_for(content.framework)(content.plan, content.columns)(outputs)
-    parity = _parity(folder, content, matrix)
-    with unusable_results():
-        sampled, tested = _checked_scores(folder, content, parity, matrix)
+    parity, runtime = _checked_runtime(folder, content, matrix)
+    with closing(runtime), unusable_results():
+        sampled, tested = _checked_scores(folder, content, runtime, matrix)
     write_samples(folder, outputs, sampled)
     scores = content.answer.series(tested)
     baseline = Baseline(content.reference, {name: bins_of(part) for name, part in scores.items()})
@@ -102,10 +103,9 @@ def write_package(folder: Path, content: PackageContent) -> Package:
 
 
 def _checked_scores(
-    folder: Path, content: PackageContent, parity: Parity, samples: Matrix
+    folder: Path, content: PackageContent, runtime: Runtime, samples: Matrix
 ) -> tuple[Floats, Floats]:
     """The scores of the samples and of the ``score_rows``. Raises an error for unsound ones."""
-    runtime = with_retries(lambda: open_runtime(parity.served, folder, content.answer))
     sampled, tested = runtime.predict(samples), runtime.predict(content.score_rows)
     content.answer.check(sampled)
     content.answer.check(tested)
@@ -116,9 +116,15 @@ def _checked_scores(
     return sampled, tested
 
 
-def _parity(folder: Path, content: PackageContent, samples: Matrix) -> Parity:
-    if content.framework in ("xgboost", "lightgbm"):
-        return decide_parity(folder, content.framework, samples, category_sizes(content.columns))
+def _checked_runtime(
+    folder: Path, content: PackageContent, samples: Matrix
+) -> tuple[Parity, Runtime]:
+    """The result of the parity check, and the runtime that it chose."""
+    kind, answer = content.framework, content.answer
+    if kind in ("xgboost", "lightgbm"):
+        parity = decide_parity(folder, kind, samples, category_sizes(content.columns))
+        return parity, with_retries(lambda: open_runtime(parity.served, folder, answer))
+    runtime = with_retries(lambda: open_runtime(kind, folder, answer))
     return check_parity(
-        folder, content.framework, content.score_rows, content.expected, content.answer
-    )
+        folder, kind, content.score_rows, content.expected, answer, runtime
+    ), runtime

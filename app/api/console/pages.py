@@ -24,6 +24,7 @@ from tondo.app.control.documents import document_of
 from tondo.app.control.history import history_of
 from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.progress import progress_of
+from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.service_levels import RECENT, percent
 from tondo.app.control.serving_health import with_unhealthy
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
@@ -146,6 +147,8 @@ def model(platform: Installed, who: Caller, reference: str) -> HTMLResponse:
         version = on_record(gallery, find_version(gallery, reference))
     family, name = version["family"], f"{version['family']}:{version['version']}"
     against = "" if CHAMPION in version["aliases"] else _champion(platform, family)
+    with platform.gallery() as gallery:
+        warning = replacement_warning(*(find_version(gallery, n) for n in (name, against or name)))
     line = model_routes.lineage(platform, name)
     metrics = model_routes.compare(platform, against or name, name)
     whole = [m for m in metrics if m["metric"].startswith("test.") and "=" not in m["metric"]]
@@ -156,6 +159,7 @@ def model(platform: Installed, who: Caller, reference: str) -> HTMLResponse:
         version=version,
         project=family_home(platform, family),
         against=against,
+        warning=warning,
         metrics=metrics,
         first=whole,
         origin=_origin(line["madeFrom"], version),

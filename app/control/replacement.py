@@ -1,0 +1,28 @@
+"""Warns when a model version takes the place of one that its gates never compared it with."""
+
+from __future__ import annotations
+
+from tondo.training.gallery import ModelVersion
+
+
+def replacement_warning(version: ModelVersion, replaced: ModelVersion) -> str:
+    """A warning if they predict different labels, or neither was trained against the other."""
+    if version.version == replaced.version:
+        return ""
+    if version.target and replaced.target and version.target != replaced.target:
+        return (
+            f"{version.name} predicts {version.target}, but {replaced.name}, which it replaces, "
+            f"predicts {replaced.target}. Unless these mean the same, their scores are not "
+            "comparable, and callers will get predictions with a new meaning."
+        )
+    if replaced.version in version.lineage.parents or version.version in replaced.lineage.parents:
+        return ""
+    ours, theirs = (
+        "no score" if each.primary is None else f"{each.primary_metric} {each.primary:.4f}"
+        for each in (version, replaced)
+    )
+    return (
+        f"{version.name} ({ours}) was never compared with {replaced.name} ({theirs}), which it "
+        "replaces. Each score is from that version's own test rows. To measure both on the same "
+        f"rows: tondo models compare {version.name} {replaced.name}"
+    )
