@@ -309,10 +309,25 @@ def disconnect() -> None:
     """
     import ray
 
+    _stop_handles()
+    ray.shutdown()
+
+
+def stay_disconnected() -> None:
+    """For a process that is ending: keeps its threads from connecting again after Ray's exit hook.
+
+    They would pick the cluster that was started last on this machine, which may be another.
+    """
+    from ray._private import auto_init_hook
+
+    auto_init_hook.enable_auto_connect = False
+    _stop_handles()
+
+
+def _stop_handles() -> None:
     context = sys.modules.get("ray.serve.context")
     if context is not None and context._global_client is not None:
         context._global_client.shutdown_cached_handles()
-    ray.shutdown()
 
 
 def client_target(url: str, headers: Mapping[str, str], metadata: Mapping[str, str] | None) -> Any:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import logging
 import os
 from collections.abc import Mapping
@@ -15,7 +16,7 @@ import psutil
 from tondo.app.access.keys import write_private
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.platform import entry_point
-from tondo.features.ray_internals import mute_warnings, unlisted
+from tondo.features.ray_internals import mute_warnings, stay_disconnected, unlisted
 
 NAMESPACE = "tondo"
 LOOPBACK_ONLY = {
@@ -133,6 +134,8 @@ def connect(cluster: Cluster, *, log_to_driver: bool = False) -> Any:
             log_to_driver=log_to_driver,
             logging_level=_ray_level(),
         )
+        if entry_point.is_command:
+            atexit.register(stay_disconnected)  # it runs before the hook that Ray has registered
     return ray
 
 
