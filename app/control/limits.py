@@ -89,10 +89,17 @@ def _tiers(resources: Iterable[Resource]) -> dict[str, int]:
 
 
 def _default_monitors(resources: Sequence[Resource]) -> set[str]:
-    """The addresses of the monitors that the platform adds, at most one for each deployed model."""
-    deployed = {each.spec["family"] for each in resources if each.kind == "Deployment"}
-    by_family = {each.spec["family"]: each.address for each in resources if is_own(each)}
-    return {address for family, address in by_family.items() if family in deployed}
+    """The addresses of the monitors that the platform adds, one for each deployed version."""
+    deployments = (each.spec for each in resources if each.kind == "Deployment")
+    deployed = Counter(
+        family for family, _ in {(d["family"], d.get("version")) for d in deployments}
+    )
+    addresses = set()
+    for monitor in filter(is_own, resources):
+        if deployed[monitor.spec["family"]] > 0:
+            deployed[monitor.spec["family"]] -= 1
+            addresses.add(monitor.address)
+    return addresses
 
 
 def _amounts(resources: Sequence[Resource]) -> _Amounts:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.resources import Resource, Stored, make
+from tondo.app.control.specs import CHAMPION, DeploymentSpec
 
 _LABELS = {"made-by": "platform"}
 _SUFFIX = ".served"
@@ -16,26 +17,38 @@ def is_own(resource: Resource) -> bool:
     return resource.kind == "Monitor" and _LABELS.items() <= resource.labels.items()
 
 
+def default_name(deployment: str) -> str:
+    """The name of a deployment's default monitor."""
+    return f"{deployment}{_SUFFIX}"
+
+
 def monitors_to_change(
     deployments: Iterable[Resource], monitors: Sequence[Stored]
 ) -> list[Put | Delete]:
-    """Adds a monitor for each deployed model without one, and removes those of others.
+    """Keeps one default monitor for each version or alias of a family that is deployed.
 
-    They compare what replicas have counted, which costs next to nothing.
+    They compare what replicas have counted, which costs next to nothing. A declared monitor watches
+    the champion, and so replaces only that default.
     """
-    declared = {m.resource.spec["family"] for m in monitors if not is_own(m.resource)}
-    wanted = {d.spec["family"]: d for d in deployments if d.spec["family"] not in declared}
-    own = {m.resource.spec["family"]: m for m in monitors if is_own(m.resource)}
-    names = {m.resource.name for m in monitors}
+    declared = {(m.resource.spec["family"], CHAMPION) for m in monitors if not is_own(m.resource)}
+    defaults = {m.resource.name: m for m in monitors if is_own(m.resource)}
+    taken = {m.resource.name for m in monitors} - defaults.keys()
+    chosen: dict[tuple[str, int | str], Resource] = {}
+    # Of several deployments, one that has a monitor keeps it.
+    for deployment in sorted(deployments, key=lambda each: default_name(each.name) in defaults):
+        spec = DeploymentSpec.model_validate(deployment.spec)
+        served = spec.family, spec.reference
+        if served not in declared and default_name(deployment.name) not in taken:
+            chosen[served] = deployment
+    wanted = {default_name(deployment.name): deployment for deployment in chosen.values()}
     changes: list[Put | Delete] = [
-        Delete("Monitor", stored.resource.name, stored.version)
-        for family, stored in own.items()
-        if family not in wanted
+        Delete("Monitor", name, stored.version)
+        for name, stored in defaults.items()
+        if name not in wanted or wanted[name].spec["family"] != stored.resource.spec["family"]
     ]
-    for family, deployment in wanted.items():
-        name = f"{deployment.name}{_SUFFIX}"
-        if family not in own and name not in names:
-            spec = {"family": family, "rows": "served"}
-            about = {"project": deployment.project, "labels": _LABELS}
-            changes.append(Put(make("Monitor", name, spec, **about), 0))
+    for name, deployment in wanted.items():
+        if name not in defaults:
+            fields = {"family": deployment.spec["family"], "rows": "served"}
+            monitor = make("Monitor", name, fields, project=deployment.project, labels=_LABELS)
+            changes.append(Put(monitor, 0))
     return changes

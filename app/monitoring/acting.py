@@ -35,7 +35,7 @@ _WHO = "tondo monitor"
 def check_monitor(
     platform: Platform, name: str, end: int, advance: Advance, *, acts: bool = False
 ) -> Data:
-    """Compares the monitor's window before ``end`` (UTC µs) with the champion's training data.
+    """Compares the monitor's window before ``end`` (UTC µs) with a version's training data.
 
     With ``acts``, records the result, and starts a run if a rule decides so.
     """

@@ -1,4 +1,4 @@
-"""The monitor job: compares the features of a window with the champion's training data.
+"""The monitor job: compares the features of a window with a version's training data.
 
 Those of labelled rows come from the same point-in-time join that built the training set, so that
 only the data can differ. Those of answered requests are what the model really got.
@@ -16,7 +16,6 @@ import pyarrow as pa
 
 from tondo.app.control.input_ledger import Seen
 from tondo.app.control.own_monitors import is_own
-from tondo.app.control.production import in_production
 from tondo.app.control.resources import Stored
 from tondo.app.control.retraining import (
     Decision,
@@ -31,11 +30,14 @@ from tondo.app.control.specs import DRIFT, MonitorSpec, RuleSpec
 from tondo.app.errors import BadInput
 from tondo.app.models.model_files import model_file, own_model
 from tondo.app.models.training_quota import TrainingQuotas
+from tondo.app.monitoring.calendar_columns import calendar_columns
 from tondo.app.monitoring.freshness import Freshness, freshness_of
 from tondo.app.monitoring.segments import reference_rows, segment_histograms
 from tondo.app.monitoring.served_rows import inputs_seen, served_rows
+from tondo.app.monitoring.watched_version import watched_version
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
+from tondo.features.algebra.view import micros
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.join import join_table
 from tondo.features.offline.lake import Condition
@@ -62,10 +64,11 @@ Window = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class DriftResult:
-    """A monitor's result: ``rows`` of the window, compared with the champion's training rows.
+    """A monitor's result: ``rows`` of the window, compared with a version's training rows.
 
     ``freshness`` has each source, if the monitor checks it; ``missing``, what the rows may lack.
-    ``is_by_key`` if the segments are those of an entity's key.
+    ``is_by_key`` if the segments are those of an entity's key. ``left_out`` names the requests and
+    columns that were not compared.
     """
 
     monitor: str
@@ -77,6 +80,7 @@ class DriftResult:
     freshness: tuple[Freshness, ...] = ()
     missing: str = ""
     is_by_key: bool = False
+    left_out: tuple[str, ...] = ()
 
     @property
     def evidence(self) -> DriftEvidence:
@@ -94,6 +98,9 @@ class DriftResult:
     @property
     def text(self) -> str:
         """The result in one line."""
+        return "; ".join((self._summary(), *self.left_out))
+
+    def _summary(self) -> str:
         about = f"{self.family}:{self.version}, {self.rows:,} rows"
         if self.missing:
             about += f" ({self.missing})"
@@ -140,6 +147,7 @@ class DriftResult:
             "compared": self.evidence.compared,
             "drifted": [feature.name for feature in self.report.drifted],
             "skipped": list(self.report.skipped),
+            **({"leftOut": list(self.left_out)} if self.left_out else {}),
             "freshness": [source.data() for source in self.freshness],
             "columns": [_column(feature) for feature in self.report.features],
         }
@@ -151,50 +159,75 @@ def _some(names: Sequence[str]) -> str:
 
 
 def check_drift(platform: Platform, monitor: str, window: Window, advance: Advance) -> DriftResult:
-    """Compares the features of a window, and their scores, with the champion's training data.
+    """Compares the features of a window, and their scores, with a version's training data.
 
-    Raises NotFound if the monitor or the champion does not exist, BadInput for an unknown column.
+    Raises NotFound if the monitor or that version does not exist, BadInput for an unknown column.
     """
     with platform.catalog() as catalog:
-        spec = MonitorSpec.model_validate(catalog.get("Monitor", monitor).resource.spec)
+        resource = catalog.get("Monitor", monitor).resource
+        spec = MonitorSpec.model_validate(resource.spec)
         with platform.gallery() as gallery:
-            champion = in_production(catalog, gallery, spec.family)
-    package = load_package(platform.artifacts().path(champion.digest), champion.digest)
+            version, others = watched_version(catalog, gallery, resource)
+    package = load_package(platform.artifacts().path(version.digest), version.digest)
     advance("read", 0, 2)
     is_counted = spec.rows == "served" and not spec.segment
     seen: Seen | None = None
-    missing = ""
+    missing, report = "", None
     if is_counted:
-        seen, missing = inputs_seen(platform, champion.digest, window)
-    report = None if seen is None else compare_counts(package, seen, spec)
+        seen, missing = inputs_seen(platform, version.digest, window)
+    if seen is not None:
+        calendar = _calendar(package, spec, seen.end - seen.start)
+        report = compare_counts(package, seen, spec, calendar)
     if seen is not None and report is not None:
         rows, covered = seen.rows, (seen.start, seen.end)
     else:
-        table, learned = _rows(platform, package, champion.version, spec, window), None
+        (table, time), learned = _rows(platform, package, version.version, spec, window), None
         rows, covered = table.num_rows, window
         advance("compare", 1, 2)
         if spec.segment:
-            folder, id = platform.home.training_sets, champion.lineage.training_set
+            folder, id = platform.home.training_sets, version.lineage.training_set
             learned = reference_rows(folder, id, _column_name(spec.segment))
-        report = compare_rows(package, table, spec, learned)
+        calendar = _calendar(package, spec, int(np.ptp(micros(table[time]))) if rows else 0)
+        report = compare_rows(package, table, spec, learned, calendar)
     freshness: tuple[Freshness, ...] = ()
     if spec.freshness is not None:
         sources = (view.view.source for view in package.plan.views)
         freshness = tuple(freshness_of(platform.lake(), sources, window[1], spec.freshness))
     advance("done", 2, 2)
+    left_out = others if spec.rows == "served" else []
+    if calendar and rows:
+        left_out.append(f"the rows span too short a time to compare {_some(calendar)}")
     is_by_key = spec.segment in package.plan.key_columns
     return DriftResult(
-        monitor, spec.family, champion.version, covered, rows, report, freshness, missing, is_by_key
+        monitor,
+        spec.family,
+        version.version,
+        covered,
+        rows,
+        report,
+        freshness,
+        missing,
+        is_by_key,
+        tuple(left_out),
     )
 
 
-def compare_counts(package: Package, seen: Seen, spec: MonitorSpec) -> DriftReport | None:
+def _calendar(package: Package, spec: MonitorSpec, period: int) -> list[str]:
+    """The calendar features to leave out for a period (µs), unless the monitor names them."""
+    named = {_column_name(pattern) for pattern in spec.columns}
+    watched = _reference(package, spec).keys() - named
+    return [column for column in calendar_columns(package.plan, period) if column in watched]
+
+
+def compare_counts(
+    package: Package, seen: Seen, spec: MonitorSpec, without: Sequence[str] = ()
+) -> DriftReport | None:
     """Compares what replicas have counted with the package's training data.
 
     None if they do not count all columns of the monitor. Raises BadInput for a pattern that matches
     no column.
     """
-    reference, window = _reference(package, spec), {}
+    reference, window = _reference(package, spec, without), {}
     if seen.counts and not reference.keys() <= seen.counts.keys():
         return None
     for name, learned in reference.items():
@@ -207,14 +240,18 @@ def compare_counts(package: Package, seen: Seen, spec: MonitorSpec) -> DriftRepo
 
 
 def compare_rows(
-    package: Package, rows: pa.Table, spec: MonitorSpec, learned: pa.Table | None = None
+    package: Package,
+    rows: pa.Table,
+    spec: MonitorSpec,
+    learned: pa.Table | None = None,
+    without: Sequence[str] = (),
 ) -> DriftReport:
     """Compares rows of service outputs with the package's training data.
 
     ``learned`` are its training rows, needed if the monitor has a segment. Raises BadInput for a
     pattern that matches no column.
     """
-    reference = _reference(package, spec)
+    reference = _reference(package, spec, without)
     edges = {name: histogram.edges for name, histogram in reference.items()}
     scores = _scores(package, rows) if any(map(_is_score, reference)) else {}
     texts = text_outputs(package.manifest.columns)
@@ -238,11 +275,14 @@ def compare_rows(
     return check_segments({"": reference, **baselines}, {"": window, **windows}, _policy(spec))
 
 
-def _reference(package: Package, spec: MonitorSpec) -> dict[str, Histogram]:
+def _reference(
+    package: Package, spec: MonitorSpec, without: Sequence[str] = ()
+) -> dict[str, Histogram]:
     """The histograms of the training data that a monitor compares with."""
     baseline = package.baseline()
     bins = {**baseline.features, **{score_name(n): b for n, b in baseline.scores.items()}}
-    return {name: histogram_in(bins[name]) for name in chosen_columns(spec.columns, bins)}
+    names = chosen_columns(spec.columns, bins)
+    return {name: histogram_in(bins[name]) for name in names if name not in without}
 
 
 def _policy(spec: MonitorSpec) -> DriftPolicy:
@@ -348,10 +388,10 @@ def began(stored: Iterable[Stored], rule: str) -> list[int]:
 
 def _rows(
     platform: Platform, package: Package, version: int, spec: MonitorSpec, window: Window
-) -> pa.Table:
-    """The features that the champion has read, or would read for the labelled rows of a window."""
+) -> tuple[pa.Table, str]:
+    """The features of a window's requests or labelled rows, and the column with their time."""
     if spec.rows == "served":
-        return served_rows(platform.lake(), package, version, window)
+        return served_rows(platform.lake(), package, version, window), "at"
     from tondo.training.spine import build_spine, spine_columns, spine_table
 
     model, lake = own_model(platform, model_file(platform, spec.family)), platform.lake()
@@ -359,7 +399,7 @@ def _rows(
     rows = spine_table(model, lake)
     between = [Condition(time, ">=", start), Condition(time, "<", end)]
     spine = rows.scan(rows.latest(), spine_columns(model, [plan]), between)
-    return join_table(plan, lake, build_spine(model, spine, [plan]), time_column=time)
+    return join_table(plan, lake, build_spine(model, spine, [plan]), time_column=time), time
 
 
 def _scores(package: Package, rows: pa.Table) -> dict[str, Any]:

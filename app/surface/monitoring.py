@@ -38,7 +38,7 @@ def check(
     ] = None,
     output: OutputOption = Output.table,
 ) -> None:
-    """Compare recent data with the champion's training data.
+    """Compare recent data with a model's training data.
 
     Also shows what the monitor's rules decide.
     """

@@ -289,9 +289,7 @@ def _compare(
     of: tuple[str, str], reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
 ) -> FeatureDrift:
     commonest = window.commonest if reference.has_texts else None
-    missing_floor = policy.missing_floor
-    if not reference.present:  # every value is then one that training never had
-        missing_floor = min(missing_floor, policy.outside_floor)
+    missing_floor = _missing_floor(reference, window, alpha, policy)
     return FeatureDrift(
         feature=of[0],
         segment=of[1],
@@ -345,6 +343,22 @@ def _outside_threshold(
     if reference.has_texts or reference.codes:  # its estimate counts rare values in pairs
         error *= math.sqrt(2)
     return max(_by_chance(expected, error, alpha), reference.outside / reference.present + floor)
+
+
+def _missing_floor(
+    reference: Histogram, window: Histogram, alpha: float, policy: DriftPolicy
+) -> float:
+    """The smallest change of the missing rate that counts.
+
+    Where training had few missing values or none, it is enough that their share doubles. The normal
+    approximation fails for such small counts, so they also have to pass the arcsine bound.
+    """
+    if not reference.present:  # every value is then one that training never had
+        return min(policy.missing_floor, policy.outside_floor)
+    error = math.sqrt(1 / reference.total + 1 / window.total) / 2
+    expected = min(1.0, (reference.missing + 3) / reference.total)
+    chance = _by_chance(expected, error, alpha) - _share(reference)
+    return min(policy.missing_floor, max(policy.outside_floor, _share(reference), chance))
 
 
 def _missing_threshold(reference: Histogram, window: Histogram, alpha: float) -> float:

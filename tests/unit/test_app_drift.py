@@ -417,7 +417,7 @@ def test_one_rule_covers_many_monitors() -> None:
 
 
 def test_a_gap_in_one_segment_shows_in_what_was_served(platform: Platform) -> None:
-    """A tenth of one carrier's values are missing for an hour: that segment alone has drifted."""
+    """A tenth of one carrier's values are missing for an hour: no other segment has drifted."""
     with platform.gallery() as gallery:
         champion = gallery.get(FAMILY, "champion")
     package = load_package(platform.artifacts().path(champion.digest), champion.digest)
@@ -435,7 +435,7 @@ def test_a_gap_in_one_segment_shows_in_what_was_served(platform: Platform) -> No
         found = check_drift(platform, "live", (start, start + hours(1)), no_progress)
         assert found.rows == len(answers)
         drifted = {f.name for f in found.report.drifted}
-        assert drifted == ({f"{KNOWN[0]} of carrier=UA"} if gap else set())
+        assert drifted == ({KNOWN[0], f"{KNOWN[0]} of carrier=UA"} if gap else set())
 
 
 def test_what_replicas_count_tells_the_same_as_the_log(platform: Platform) -> None:

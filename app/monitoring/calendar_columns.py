@@ -1,0 +1,56 @@
+"""Finds the calendar features that a period is too short to compare with the training data.
+
+All requests of one hour have the same weekday, which says nothing about the data.
+"""
+
+from __future__ import annotations
+
+import math
+
+from tondo.features.durations import DAY, HOUR, MINUTE
+from tondo.features.language.expressions import Call, uses_query_time, walk
+from tondo.features.plan import RequestPlan, ServicePlan
+
+_CYCLES = {
+    "second": MINUTE,
+    "minute": HOUR,
+    "hour": DAY,
+    "weekday": 7 * DAY,
+    "day": 31 * DAY,
+    "month": 365 * DAY,
+    "year": math.inf,
+}
+"""After how many µs each part of a time repeats."""
+_LEAST_CYCLES = 4
+"""With fewer, an incomplete cycle would look like drift."""
+
+
+def calendar_columns(plan: ServicePlan, period: int) -> list[str]:
+    """The columns that depend only on the calendar, and repeat too rarely in ``period`` µs."""
+    cycles = {request.view.name: _cycles(request) for request in plan.requests}
+    return [
+        output.column
+        for output in plan.outputs
+        if period < _LEAST_CYCLES * cycles.get(output.view, {}).get(f"@{output.feature}", 0)
+    ]
+
+
+def _cycles(request: RequestPlan) -> dict[str, float]:
+    """The longest cycle of each calendar feature of a view, by ``@feature``."""
+    cycles: dict[str, float] = {}
+    for name, expr in request.derived:
+        reads = expr.names()
+        fields = [each for each in reads if each not in cycles]
+        if any(request.schema.get(each) != "time" for each in fields):
+            continue
+        parts = [
+            _CYCLES[node.op]
+            for node in walk(expr)
+            if isinstance(node, Call) and node.op in _CYCLES
+            # The month or year of a field, such as a date of birth, does not follow the clock.
+            if uses_query_time(node) or _CYCLES[node.op] <= _CYCLES["weekday"]
+        ]
+        parts += [cycles[each] for each in reads if each in cycles]
+        if parts and not (fields and uses_query_time(expr)):
+            cycles[f"@{name}"] = max(parts)
+    return cycles

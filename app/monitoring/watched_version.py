@@ -1,0 +1,51 @@
+"""Which version a monitor watches, and which served versions it leaves out."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from tondo.app.control.catalog import Catalog
+from tondo.app.control.own_monitors import default_name, is_own
+from tondo.app.control.production import in_production
+from tondo.app.control.progress import progress_of
+from tondo.app.control.resources import Resource, Stored
+from tondo.app.control.specs import DeploymentSpec
+from tondo.app.errors import NotFound
+from tondo.training.gallery import Gallery, ModelVersion
+
+
+def watched_version(
+    catalog: Catalog, gallery: Gallery, monitor: Resource
+) -> tuple[ModelVersion, list[str]]:
+    """The version that a monitor compares with, and remarks on the deployments that serve others.
+
+    A default monitor watches what its deployment serves. Any other watches the champion, or
+    without one, the newest version that is served. Raises NotFound if there is neither.
+    """
+    family, served = monitor.spec["family"], {}
+    for stored in catalog.list("Deployment"):
+        if stored.resource.spec["family"] == family:
+            with suppress(NotFound):  # it has no version yet, so no requests either
+                served[stored.resource.name] = _served_version(gallery, stored)
+    defaults = {default_name(name): version for name, version in served.items()}
+    if is_own(monitor) and monitor.name in defaults:
+        version = defaults[monitor.name]
+    else:
+        try:
+            version = in_production(catalog, gallery, family)
+        except NotFound:
+            if not served:
+                raise
+            version = max(served.values(), key=lambda each: each.version)
+    remarks = [
+        f"leaves out the requests to {name}, which serves version {other.version}"
+        for name, other in served.items()
+        if other.version != version.version
+    ]
+    return version, remarks
+
+
+def _served_version(gallery: Gallery, deployment: Stored) -> ModelVersion:
+    spec = DeploymentSpec.model_validate(deployment.resource.spec)
+    serving = progress_of(deployment.status).serving
+    return gallery.get(spec.family, serving.version if serving else spec.reference)
