@@ -8,6 +8,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+import orjson
+
 from tondo.app.control.production import held
 from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.runs import is_open
@@ -67,12 +69,46 @@ def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Dat
 
     data = on_record(gallery, version)
     data["costs"] = prediction_costs(version, platform.settings.training)
+    data |= (
+        {"trainingRemarks": remarks} if (remarks := _training_remarks(platform, version)) else {}
+    )
+    data |= {"changedTables": tables} if (tables := _changed_tables(platform, version)) else {}
     with suppress(NotFound, DamagedData):
         package = load_package(platform.artifacts().path(version.digest), version.digest)
         data["answer"] = package.manifest.answer.data()
         data |= {"parts": list(package.parts)} if package.parts else {}
         data |= {"code": _code_of(platform, version, package)} if package.has_own_code else {}
     return data
+
+
+def _training_remarks(platform: Platform, version: ModelVersion) -> list[str]:
+    """The warnings on a version's evaluation page, such as a suspected leak."""
+    if version.evaluation:
+        with suppress(NotFound, DamagedData, OSError, ValueError):
+            numbers = orjson.loads(platform.artifacts().path(version.evaluation).read_bytes())
+            return list(numbers.get("remarks", ()))
+    return []
+
+
+def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
+    """The tables of a version's training set into which files were loaded since it was made."""
+    # These load Arrow, which the other commands on models do not need.
+    from tondo.app.store.origins import origins_in
+    from tondo.features.offline.ingest import file_digests
+
+    lineage, tables = version.lineage, set(version.lineage.snapshots)
+    if lineage.training_set:
+        with suppress(DamagedData):
+            origins = origins_in(platform.home.training_sets / lineage.training_set)
+            tables |= {origin.table for origin in origins}
+    return [
+        table
+        for table in sorted(tables.intersection(platform.tables()) if tables else ())
+        if any(
+            snapshot.at > version.created_at and file_digests(snapshot.digest.split())
+            for snapshot in platform.lake().history(table).snapshots
+        )
+    ]
 
 
 def _code_of(platform: Platform, version: ModelVersion, package: Package) -> Data:

@@ -28,6 +28,7 @@ from tondo.features import FeatureView
 from tondo.features.library import Library
 from tondo.features.offline.column_history import missing_history
 from tondo.features.offline.dated_spine import Dates
+from tondo.features.offline.ingest import ALL_TIME
 from tondo.features.offline.labels import Label
 from tondo.features.offline.splits import Split, entity_splits
 from tondo.features.plan import ServicePlan, resolve
@@ -76,7 +77,11 @@ class Preview(BaseModel):
 
 
 class Ingest(BaseModel):
-    """Rows to load into the lake; ``replace`` is a range of event time whose rows they replace."""
+    """Rows to load into the lake; ``replace`` is a range of event time whose rows they replace.
+
+    It can also be ``all``. ``sync`` says that they are all files of the source, which may have been
+    edited since they were loaded; it has their names, for hints.
+    """
 
     model_config = ConfigDict(extra="forbid")
 
@@ -85,6 +90,7 @@ class Ingest(BaseModel):
     stream: bool = False
     again: bool = False
     replace: str | None = None
+    sync: list[str] = []
     definitions: Definitions = []
 
 
@@ -181,7 +187,13 @@ def ingest(
     if request.definitions:  # they could name any table for the source
         refuse_without(who, Role.OPERATOR, EVERYWHERE)
     with usage():
-        span = None if request.replace is None else read_span(request.replace)
+        span = ALL_TIME if request.replace == "all" else None
+        if request.replace not in (None, "all"):
+            span = read_span(str(request.replace))
+        if request.sync and (span or request.stream or request.again):
+            raise BadInput(
+                "sync decides how rows are loaded", "Leave out replace, stream and again."
+            )
         if span is not None and request.stream:
             raise BadInput("a stream cannot replace rows", "Leave out stream or replace.")
     return put_in(
@@ -192,6 +204,7 @@ def ingest(
         span=span,
         stream=request.stream,
         again=request.again,
+        sync=request.sync,
         format=request.written.format,
         advance=advance,
     )

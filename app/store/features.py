@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
@@ -13,20 +14,33 @@ from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
 from tondo.app.store.large_work import ingest_files
 from tondo.app.store.load_lock import id_lock, load_lock
-from tondo.app.store.online import to_materialize
+from tondo.app.store.online import outdated_views, to_materialize
 from tondo.app.store.storage_quota import StorageQuota
 from tondo.app.store.stream_ingest import ingest_stream
+from tondo.app.store.syncing import plan_sync
 from tondo.app.times import read_moment
+from tondo.features.definitions import FeatureView
 from tondo.features.dtypes import DType
 from tondo.features.durations import SECOND
 from tondo.features.language.expressions import fits
 from tondo.features.language.values import checked_value
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
+from tondo.features.offline.comparison import reload_remarks
 from tondo.features.offline.empty_facts import kept_value_remarks
-from tondo.features.offline.ingest import IngestReport, Range, replace_range, within
-from tondo.features.offline.lake import with_table_schema
-from tondo.features.offline.load_review import added_rows, review
+from tondo.features.offline.ingest import (
+    ALL_TIME,
+    IngestReport,
+    Range,
+    Screen,
+    current_digests,
+    digest_of,
+    open_rows,
+    replace_range,
+    within,
+)
+from tondo.features.offline.lake import Condition, source_table, with_table_schema
+from tondo.features.offline.load_review import Reader, added_rows, review
 from tondo.features.plan import ServicePlan, resolve
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
@@ -50,6 +64,7 @@ def put_in(
     span: Range | None = None,
     stream: bool = False,
     again: bool = False,
+    sync: Sequence[str] = (),
     format: Format | None = None,
     advance: Advance,
 ) -> Data:
@@ -57,7 +72,8 @@ def put_in(
 
     With ``span``, they replace the table's rows in that range of event time. ``format`` says how
     the files are written. ``toMaterialize`` names the online views that do not include the new rows
-    yet. Raises Conflict if the project's quota has no room for them.
+    yet. With ``sync``, the names of the files, ``plan_sync`` decides how they are loaded. Raises
+    Conflict if it cannot, or if the project's quota has no room for them.
     """
     source = library.source(platform.called("Source", name))
     needed = _needed(library, source)
@@ -72,25 +88,67 @@ def put_in(
     with load_lock(quota):
         if stream:
             return ingest_stream(platform, source, files, again, advance, format, needed)
-        quota.check_ingest(source, files, span, again, format=format, needed=needed)
+        remarks: Sequence[str] = ()
+        if sync and source.table in platform.tables():
+            command = shlex.join(["tondo", "features", "ingest", source.name, *sync])
+            action, remarks, files = _synced(platform, library, source, files, command, options)
+            span, again = ALL_TIME if action == "replace" else None, action == "update"
+        if files:
+            quota.check_ingest(source, files, span, again, format=format, needed=needed)
         with id_lock(platform, source):
-            if span is None:
+            if not files:
+                snapshot = platform.lake().describe(source.table).snapshot
+                report = IngestReport(source.table, snapshot=snapshot, nothing_to_do=True)
+            elif span is None:
                 report = ingest_files(platform, source, files, again=again, **options)
             else:
                 report = replace_range(platform.lake(), source, files, span, **options)
-    done = _ingested(report)
-    done["remarks"] += _reviewed(platform, library, source, report, span)
+    done = _ingested(report, source)
+    done["remarks"] += [*remarks, *_reviewed(platform, library, source, report, span, again)]
     views = [] if done["nothingToDo"] else to_materialize(platform, library, source)
+    if sync:
+        views += outdated_views(platform, library, source)
+        done["replacedAll"] = span == ALL_TIME
     return done | ({"toMaterialize": views} if views else {})
 
 
+def _synced(
+    platform: Platform,
+    library: Library,
+    source: Source,
+    files: Sequence[Path],
+    command: str,
+    options: Data,
+) -> tuple[str, Sequence[str], Sequence[Path]]:
+    """How to load all files of a source, remarks on that, and the files to load."""
+    lake, tolerance = platform.lake(), options["future_tolerance"]
+    typed, opened, _ = open_rows(lake, source, files, options["format"], options["needed"])
+    lake.create(source_table(typed))
+    screen = Screen(typed, platform.clock.now() + tolerance, tolerance)
+    plan = plan_sync(lake, screen, opened, command, has_keys=bool(_views(library, source)))
+    if plan.action == "add" and source.has_facts:  # their table only skips those of its last load
+        loaded = current_digests(lake.describe(source.table))
+        if not any(each.file.folders for each in opened):
+            files = [each.file.path for each in opened if digest_of(each, typed) not in loaded]
+    return plan.action, plan.remarks, () if plan.action == "nothing" else files
+
+
+def _views(library: Library, source: Source) -> list[FeatureView]:
+    return [view for view in library.views() if view.source.name == source.name]
+
+
 def _reviewed(
-    platform: Platform, library: Library, source: Source, report: IngestReport, span: Range | None
+    platform: Platform,
+    library: Library,
+    source: Source,
+    report: IngestReport,
+    span: Range | None,
+    again: bool,
 ) -> list[str]:
-    """Remarks on the rows that a load added but that features will not count."""
+    """Remarks on the rows that a load added but that features will not count, or count twice."""
     if not (report.rows and report.snapshot):
         return []
-    lake, views = platform.lake(), [v for v in library.views() if v.source.name == source.name]
+    lake, views = platform.lake(), _views(library, source)
     snapshots = [each.id for each in lake.history(source.table).snapshots]
     before = dict(zip(snapshots[1:], snapshots, strict=False)).get(report.snapshot)
     with lake.reading(source.table, report.snapshot):
@@ -98,16 +156,23 @@ def _reviewed(
         read = added_rows(lake, source.table, before, report.snapshot, where)
         stored = with_table_schema(source, lake)
         remarks = list(review(read, stored, views))
-        if source.has_facts and before:
-            earlier = added_rows(lake, source.table, None, before)
-            with lake.reading(source.table, before):
-                remarks += kept_value_remarks(read, earlier, stored, views)
+        if not before or span:
+            return remarks
+
+        def earlier(where: Sequence[Condition] = ()) -> Reader:
+            return added_rows(lake, source.table, None, before, where)
+
+        with lake.reading(source.table, before):
+            if source.has_facts:
+                remarks += kept_value_remarks(read, earlier(), stored, views)
+            if not (source.event_id or again or report.doubled):
+                remarks += reload_remarks(read, earlier, stored, views, report.rows)
         return remarks
 
 
 def _needed(library: Library, source: Source) -> dict[str, DType | None]:
     """The columns that the views of a source read. Entity keys have their types, others None."""
-    views = [view for view in library.views() if view.source.name == source.name]
+    views = _views(library, source)
     columns: dict[str, DType | None] = {name: None for v in views for name in v.columns_read()}
     return columns | {
         k: t for v in views for k, t in zip(v.entity.keys, v.entity.types, strict=True)
@@ -167,10 +232,11 @@ def _plain(value: Any) -> Any:
     return value.item() if hasattr(value, "item") else value
 
 
-def _ingested(done: IngestReport) -> Data:
+def _ingested(done: IngestReport, source: Source) -> Data:
     doubled = (
         f"{done.doubled:,} of these rows were in {done.table} already and now count twice. If they "
-        "are the same events, name what identifies one: event_id= in the source"
+        "are the same events, name what identifies one: event_id= in the source. To keep only "
+        f"the rows of these files: tondo features ingest {source.name} FILE --replace all"
     )
     return {
         "table": done.table,

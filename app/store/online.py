@@ -179,6 +179,20 @@ def to_materialize(platform: Platform, library: Library, source: Source) -> list
     return [view.name for view in views if is_online(view)]
 
 
+def outdated_views(platform: Platform, library: Library, source: Source) -> list[str]:
+    """The online views of a source without a stream whose table has changed since."""
+    if source.stream is not None or source.table not in platform.tables():
+        return []
+    store, snapshots = platform.online(), platform.lake().history(source.table).snapshots
+    loads = [number for number, each in enumerate(snapshots) if each.kind != "compact"]
+    current = {each.id for each in snapshots[max(loads, default=0) :]} or {0}
+    views = (view for view in library.views() if view.source.name == source.name)
+    with suppress(Unavailable):
+        latest = {view.name: store.versions(view_id(view))[:1] for view in views}
+        return [name for name, one in latest.items() if one and one[0].snapshot not in current]
+    return []
+
+
 def get_online(
     platform: Platform, plan: ServicePlan, row: Data, q: int | None, explain: bool
 ) -> Data:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import shlex
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -11,6 +13,7 @@ from tondo.app.control.progress import CANARY, INCONCLUSIVE, PAUSED, SHADOW, STE
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.lifecycle.waiting import wait_for
+from tondo.app.surface.load_remarks import left_out_remarks, rejection_remarks
 from tondo.app.surface.python_api import Store
 from tondo.app.surface.remote import Remote
 from tondo.features.naming import short_name
@@ -21,12 +24,27 @@ _IN_STAGES = (SHADOW, CANARY, PAUSED, INCONCLUSIVE)
 """A rollout may take days, during which the version before answers."""
 
 
+@dataclass(slots=True)
+class _Transcript:
+    """Prints the steps and each of their remarks once, and keeps the remarks."""
+
+    say: Callable[[str], None]
+    remarks: list[str] = field(default_factory=list)
+
+    def read(self, result: Mapping[str, Any], more: Iterable[str] = ()) -> None:
+        """Prints what the result of a step has to say. Every result goes through here."""
+        for remark in (*result.get("warnings", ()), *result.get("remarks", ()), *more):
+            if remark not in self.remarks:
+                self.say(f"# {remark}")
+                self.remarks.append(remark)
+
+
 def deploy(installation: Store | Remote, project: Path, say: Callable[[str], None]) -> Data:
     """Applies a project, ingests its ``data`` folder, trains its models and serves them.
 
     Starts the platform if it is down on this machine. ``say`` gets the equivalent command of each
     step, and the score of each model. Raises Unavailable if a platform elsewhere is down, Conflict
-    if a model does not pass its gates.
+    if a model does not pass its gates, or if edited files contradict the rows that are loaded.
     """
     if isinstance(installation, Store):
         if all(row["running"] == "down" for row in installation.status()):
@@ -41,11 +59,13 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
     changes = applied["changes"]
     if any(change["action"] != "unchanged" for change in changes):
         say(f"tondo apply {project} --yes")
-    for warning in applied["warnings"]:
-        say(f"# {warning}")
+    transcript = _Transcript(say)
+    transcript.read(applied)
     names = {kind: [c["name"] for c in changes if c["kind"] == kind] for kind in _KINDS}
-    stale = [*_ingested(installation, project, names["Source"], say)]
-    models = [_champion(installation, project, family, say) for family in names["ModelFamily"]]
+    loads = [_ingest(installation, project, source, transcript) for source in names["Source"]]
+    stale = [view for load in loads for view in load.get("toMaterialize", ())]
+    tables = [load["table"] for load in loads if load]
+    models = [_champion(installation, project, f, tables, transcript) for f in names["ModelFamily"]]
     served = [
         DeploymentSpec.model_validate(installation.resource("Deployment", name)["spec"])
         for name in names["Deployment"]
@@ -53,68 +73,77 @@ def deploy(installation: Store | Remote, project: Path, say: Callable[[str], Non
     for spec in served:
         sign = ":" if isinstance(spec.reference, int) else "@"
         version = installation.model(f"{spec.family}{sign}{spec.reference}")
+        transcript.read({}, version.get("trainingRemarks", ()))
         stale += installation.offline_views(version["service"])
-    remarks: list[str] = []
     for view in dict.fromkeys(stale):
         say(f"tondo features materialize {view}")
-        for remark in installation.materialize(view).get("remarks", ()):
-            say(f"# {remark}")
-            remarks.append(remark)
+        transcript.read(installation.materialize(view))
     for name in names["Deployment"]:
         look = partial(installation.resource, "Deployment", name)
         wait_for(look, STEADY, _STEADY_SECONDS, *_IN_STAGES)
     answers = [installation.example(spec.served_as) for spec in served]
-    # Data grows old also when there is no step left to do.
-    for remark in (each for answer in answers for each in answer.get("remarks", ())):
-        if remark not in remarks:
-            say(f"# {remark}")
-            remarks.append(remark)
+    for answer in answers:  # data grows old also when there is no step left to do
+        transcript.read(answer)
     return {
         "project": str(project),
         "models": models,
         "deployments": answers,
-        "warnings": [*applied["warnings"], *remarks],
+        "warnings": transcript.remarks,
     }
 
 
 _KINDS = ("Source", "ModelFamily", "Deployment")
 
 
-def _ingested(
-    installation: Store | Remote, project: Path, sources: list[str], say: Callable[[str], None]
-) -> Iterator[str]:
-    """Ingests ``data/SOURCE.*`` and ``data/SOURCE/``; yields the online views to materialize."""
-    for source in sources:
-        data, short = project / "data", short_name(source)
-        files = sorted([*data.glob(f"{short}.*"), *data.glob(short)])
-        if not files:
-            continue
-        done = installation.ingest(source, files)
-        if not done["nothingToDo"]:
-            say(f"tondo features ingest {source} {' '.join(map(str, files))}")
-        yield from done.get("toMaterialize", ())
+def _ingest(
+    installation: Store | Remote, project: Path, source: str, transcript: _Transcript
+) -> Data:
+    """Loads what is new in ``data/SOURCE.*`` and ``data/SOURCE/``; empty without such files."""
+    data, short = project / "data", short_name(source)
+    files = sorted([*data.glob(f"{short}.*"), *data.glob(short)])
+    if not files:
+        return {}
+    done = installation.ingest(source, files, sync=True)
+    if done["nothingToDo"]:
+        transcript.read(done)
+        return done
+    option = " --replace all" if done["replacedAll"] else ""
+    transcript.say(f"tondo features ingest {source} {shlex.join(map(str, files))}{option}")
+    transcript.read(done, [*left_out_remarks(done["leftOut"]), *rejection_remarks(done)])
+    return done
 
 
 def _champion(
-    installation: Store | Remote, project: Path, family: str, say: Callable[[str], None]
+    installation: Store | Remote,
+    project: Path,
+    family: str,
+    tables: list[str],
+    transcript: _Transcript,
 ) -> Data:
     """The champion of a family with its score. Trains one if there is none."""
     if not any(CHAMPION in version["aliases"] for version in installation.models(family)):
-        _train(installation, project, family, say)
+        _train(installation, project, family, transcript)
     champion = installation.model(f"{family}@{CHAMPION}")
+    transcript.read({}, champion.get("trainingRemarks", ()))
     name, metric = f"{family}:{champion['version']}", champion["primaryMetric"]
     if (value := champion["primary"]) is not None:
-        say(f"# {name}: {metric} {value:.4f} on the test rows")
+        transcript.say(f"# {name}: {metric} {value:.4f} on the test rows")
+    if changed := [table for table in champion.get("changedTables", ()) if table in tables]:
+        remark = (
+            f"{name} was trained before the latest load into {', '.join(changed)}. To learn from "
+            f"it: tondo train {family} --promote"
+        )
+        transcript.read({}, [remark])
     return {"model": name, "metric": metric, "value": value}
 
 
 def _train(
-    installation: Store | Remote, project: Path, family: str, say: Callable[[str], None]
+    installation: Store | Remote, project: Path, family: str, transcript: _Transcript
 ) -> None:
-    say(f"tondo train {family} --promote")
+    transcript.say(f"tondo train {family} --promote")
     done = installation.train(family, project=project.resolve(), promote=True)
-    for remark in done["remarks"]:  # such as a leak, without which the score would mislead
-        say(f"# {remark}")
+    unread = [f"the model does not read {', '.join(done['leftOut'])}"] if done["leftOut"] else []
+    transcript.read(done, unread)
     if not done["promoted"]:
         raise Conflict(
             f"{family}:{done['version']} was not promoted: {done['why']}",

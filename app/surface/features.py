@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -13,6 +12,7 @@ import typer
 from tondo.app.errors import usage
 from tondo.app.surface import discovery, preview
 from tondo.app.surface.discovery import ProjectOption
+from tondo.app.surface.load_remarks import left_out_remarks
 from tondo.app.surface.next_hint import show_next
 from tondo.app.surface.output import (
     Output,
@@ -51,7 +51,8 @@ def ingest(
         str | None,
         typer.Option(
             metavar="RANGE",
-            help="Replace all rows whose event time is in this range: a UTC day, or FROM/UNTIL.",
+            help="Replace all rows whose event time is in this range: a UTC day, FROM/UNTIL, "
+            "or all.",
         ),
     ] = None,
     project: ProjectOption = None,
@@ -72,7 +73,7 @@ def ingest(
         project=project,
         **written,
     )
-    for text in (*_left_out(done["leftOut"]), *done["remarks"]):
+    for text in (*left_out_remarks(done["leftOut"]), *done["remarks"]):
         note(text)
     for view in done.get("toMaterialize", ()):
         note(f"{view} does not have these rows online yet: tondo features materialize {view}")
@@ -241,14 +242,6 @@ def _values_text(data: dict[str, Any]) -> str:
     states = data["states"]
     cells = [[n, json.dumps(v, default=str), states[n]] for n, v in data["values"].items()]
     return "\n".join(aligned([["FEATURE", "VALUE", "STATE"], *cells]))
-
-
-def _left_out(columns: Mapping[str, str]) -> list[str]:
-    """One line for each reason why columns were left out."""
-    reasons: dict[str, list[str]] = {}
-    for name, why in columns.items():
-        reasons.setdefault(why, []).append(name)
-    return [f"left out {', '.join(names)}: {why}" for why, names in reasons.items()]
 
 
 def _ingest_text(done: dict[str, Any]) -> str:

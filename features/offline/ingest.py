@@ -22,10 +22,12 @@ from tondo.features.naming import did_you_mean
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import KnownRows, known_rows
 from tondo.features.offline.lake import (
+    CONTENT,
     MARK,
     REPEATED,
     Condition,
     Lake,
+    TableInfo,
     TableSpec,
     digests_of,
     source_table,
@@ -58,6 +60,12 @@ REPLACED = f"{MARK}replaced"
 """The summary key for the time at which a range was last replaced, UTC µs."""
 Range = tuple[int, int]
 """Start and end of a range of event times, UTC µs; the end is excluded."""
+ALL_TIME: Range = (-(1 << 62), 1 << 62)
+"""The range that has all rows of a table, even those without times of their own."""
+_SUPERSEDED = f"{MARK}superseded"
+"""The summary key for the files that a table had before all its rows were replaced."""
+_PREFIX = slice(len(CONTENT), len(CONTENT) + 16)
+"""The part of a digest that is kept under that key, which every later snapshot repeats."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,6 +239,22 @@ def open_intake(
         left_out=left_out,
         is_first=not table.rows,
     )
+
+
+def file_digests(digests: Iterable[str]) -> frozenset[str]:
+    """The digests of files among those that a table has recorded."""
+    return frozenset(one.partition("@")[0] for one in digests if one.startswith(CONTENT))
+
+
+def current_digests(table: TableInfo) -> frozenset[str]:
+    """The digests of the files that were loaded since all rows were last replaced."""
+    superseded = set(table.summary.get(_SUPERSEDED, "").split())
+    return frozenset(one for one in file_digests(table.digests) if one[_PREFIX] not in superseded)
+
+
+def _superseded(table: TableInfo, digests: Iterable[str]) -> str:
+    """The mark of a table that now has only the files with these digests."""
+    return " ".join(sorted(one[_PREFIX] for one in file_digests(table.digests) - {*digests})) or "-"
 
 
 def open_rows(
@@ -419,7 +443,13 @@ def _then_letters(
 def nothing_to_do(lake: Lake, intake: Intake) -> IngestReport:
     """The report of an intake whose files are all in the table already."""
     report = intake.report(Counter(), lake.describe(intake.source.table).snapshot)
-    return replace(report, nothing_to_do=True, remarks=())
+    remarks: tuple[str, ...] = ()
+    if not {*intake.digests} <= current_digests(lake.describe(intake.source.table)):
+        remarks = (
+            "these files were loaded before, but their rows have been replaced since. To go back "
+            "to them, repeat the command with --replace all",
+        )
+    return replace(report, nothing_to_do=True, remarks=remarks)
 
 
 def replace_range(
@@ -440,15 +470,16 @@ def replace_range(
     BadInput for a row outside the range, if rejected rows would leave a day empty, or if a
     duplicate outside the range would begin to count. The table is then unchanged.
     """
-    if source.has_facts:
+    if source.has_facts and span != ALL_TIME:
         raise BadInput(
             f"the rows of source {source.name!r} have no time, so no range of them can be replaced",
-            f"Add the new ones: tondo features ingest {source.name} FILE",
+            f"Add the new ones: tondo features ingest {source.name} FILE. To replace all rows, "
+            "add --replace all.",
         )
     intake = open_intake(lake, source, files, again=True, format=format, needed=needed)
     source = intake.source
     now = (clock or SystemClock()).now()
-    screen = Screen(source, now + future_tolerance, future_tolerance)
+    screen = Screen(source, now + future_tolerance, future_tolerance, first=True)
     time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
     old_days = rows_by_day(rows[time] for rows in table.pieces(table.latest(), [time], old))
     new_days = Counter[int]()
@@ -463,20 +494,28 @@ def replace_range(
                 rivals.append(rows.filter(pa.array(is_elsewhere(rows))))
                 screen.counts["elsewhere"] += rivals[-1].num_rows
             yield rows
+        if span == ALL_TIME and old_days and not new_days:
+            raise BadInput(
+                f"replacing would leave {source.table} empty: the files have no valid rows",
+                "Nothing was changed. See how they are read with: tondo features preview FILE",
+            )
         reasons = Counter(why for letters in screen.dead for why in letters[REASON].to_pylist())
-        refuse_emptying(old_days, new_days, (letters[time] for letters in screen.dead), reasons)
+        if not source.has_facts:
+            refuse_emptying(old_days, new_days, (each[time] for each in screen.dead), reasons)
         if source.event_id:
             refuse_reviving(table, source, old, span, is_elsewhere, rivals)
 
     with known_rows(lake, source) as known:
         rows = _then_letters(lake, intake, screen, checked(known))
         summary = {REPLACED: str(now)}
+        if span == ALL_TIME:
+            summary[_SUPERSEDED] = _superseded(lake.describe(source.table), intake.digests)
         result = lake.replace(source.table, old, rows, digest=intake.digest, summary=summary)
     report = intake.report(screen.counts, result.snapshot or lake.describe(source.table).snapshot)
     remarks = (
         *report.remarks,
         *about_day,
-        *losses(source.table, old_days, new_days),
+        *(() if source.has_facts else losses(source.table, old_days, new_days)),
         *_elsewhere(source, screen.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)
@@ -484,6 +523,8 @@ def replace_range(
 
 def within(source: Source, span: Range) -> list[Condition]:
     """The conditions for the rows whose event time is in a range."""
+    if span == ALL_TIME:
+        return []
     first, end = span
     return [Condition(source.event_time, ">=", first), Condition(source.event_time, "<", end)]
 

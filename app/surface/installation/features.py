@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
@@ -20,6 +20,7 @@ from tondo.app.surface.installation.arguments import (
     time_text,
 )
 from tondo.app.surface.installation.calls import Calls
+from tondo.app.surface.load_remarks import rejection_remarks
 from tondo.app.surface.results import Listing, Result, has_notes
 
 if TYPE_CHECKING:
@@ -91,24 +92,30 @@ class Features(Calls):
         stream: bool = False,
         again: bool = False,
         replace: str | None = None,
+        sync: bool = False,
         project: str | Path | None = None,
         **written: Unpack[Written],
     ) -> Result:
         """Puts rows into a source's lake table, or through its event log with ``stream``.
 
         Rows that were ingested before are skipped, unless ``again`` is set. ``replace`` is a range
-        of event time (a UTC day, or FROM/UNTIL) whose rows the new ones replace. The other options
+        of event time (a UTC day, FROM/UNTIL, or ``all``) whose rows the new ones replace. With
+        ``sync``, the rows are all files of the source, as in ``tondo deploy``: edited ones add only
+        their new rows, and raise Conflict if they have corrections. The other options
         say how the rows are written, such as ``times="Europe/Berlin"``.
         """
         from tondo.app.surface.arrow_tables import load_readable
 
         request: dict[str, Any] = {"stream": stream, "again": again, "replace": replace}
         request |= {"written": written, "definitions": self._definitions(project)}
+        if sync:
+            paths = rows if isinstance(rows, list | tuple) else [rows]
+            request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
         work = partial(self._work, operations.data.ingest, f"ingest {source}", source=source)
         done = load_readable(rows, lambda some: work(files={"rows": some}, request=request))
         if has_notes.get():  # a command prints these counts in its summary
             return Result(done)
-        return Result({**done, "remarks": [*done.get("remarks", ()), *_rejections(done)]})
+        return Result({**done, "remarks": [*done.get("remarks", ()), *rejection_remarks(done)]})
 
     def join(
         self,
@@ -234,16 +241,3 @@ class Features(Calls):
     def offline_views(self, service: str) -> list[str]:
         """The views of a service that are not in the online store."""
         return list(self._do(operations.data.offline_views, service=service))
-
-
-def _rejections(done: dict[str, Any]) -> Iterator[str]:
-    """Remarks on the rows that a load set aside."""
-    rules = done.get("brokenRules", {})
-    counts = {
-        "from the future": done.get("refused", 0) - sum(rules.values()),
-        **{f"against the rule {name!r}": count for name, count in rules.items()},
-        "malformed": done.get("malformed", 0),
-        "too late": done.get("late", 0),
-    }
-    if reasons := [f"{count:,} {why}" for why, count in counts.items() if count > 0]:
-        yield f"rows went to the dead-letter table of {done['table']}: {', '.join(reasons)}"

@@ -1,0 +1,109 @@
+"""Decides how to bring a table up to date with files that may have been edited since their load.
+
+Stored rows are never removed here: only the user knows whether a row that the files lack was
+corrected, or came from an earlier export and should stay.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+import pyarrow as pa
+
+from tondo.app.errors import Conflict
+from tondo.features.offline.comparison import Comparison, compare
+from tondo.features.offline.ingest import Screen, current_digests, digest_of, file_digests
+from tondo.features.offline.lake import Lake
+from tondo.features.offline.load_review import rows_text
+from tondo.features.reading.table import TypedRows
+from tondo.features.sources import Source
+
+
+@dataclass(frozen=True, slots=True)
+class Sync:
+    """What to do with the files.
+
+    ``add`` skips those that are loaded, ``update`` loads all as a change of facts, and ``replace``
+    puts their rows in place of the table's.
+    """
+
+    action: Literal["nothing", "add", "update", "replace"]
+    remarks: tuple[str, ...] = ()
+
+
+def plan_sync(
+    lake: Lake, screen: Screen, files: Sequence[TypedRows], command: str, *, has_keys: bool
+) -> Sync:
+    """Compares all files of a source with its table. ``command`` is the one that ingests them.
+
+    ``has_keys`` says that views read the source by key. Raises Conflict if rows would count twice,
+    or corrections would be lost.
+    """
+    source, table = screen.source, lake.describe(screen.source.table)
+    digests, loaded = [digest_of(file, source) for file in files], current_digests(table)
+    if source.has_facts and has_keys and table.rows:
+        loads = (file_digests(each.digest.split()) for each in lake.history(source.table).snapshots)
+        latest = next(filter(None, reversed([*loads])), loaded)
+        is_current = latest <= {*digests} <= loaded
+        return Sync("nothing") if is_current else Sync("update", (_updated(source, command),))
+    if {*digests} == loaded:
+        return Sync("nothing")
+    if not loaded:
+        return Sync("add")
+
+    def rows(are_loaded: bool) -> Iterator[pa.Table]:
+        for digest, file in dict(zip(digests, files, strict=True)).items():
+            if (digest in loaded) == are_loaded:
+                yield from (screen.accept(piece, file.file.name) for piece in file.tables())
+
+    difference = compare(lake, source, rows(True), rows(False))
+    remarks = (_kept(source, difference, command),) if difference.missing else ()
+    if {*digests} <= loaded:  # rows that the table lacks were erased, replaced or have expired
+        return Sync("nothing", remarks)
+    if not (difference.missing or difference.added or difference.filled or screen.dead):
+        return Sync("nothing")
+    # The table skips a file that it has ever had, even if its rows were replaced since.
+    was_replaced = bool(({*digests} - loaded) & file_digests(table.digests))
+    would_double = difference.repeated and (difference.filled or not source.event_id)
+    if not (difference.changed or would_double or was_replaced):
+        return Sync("add", remarks)
+    if difference.missing or difference.streamed:
+        raise _ambiguous(source, difference, command, was_replaced)
+    return Sync("replace")
+
+
+def _updated(source: Source, command: str) -> str:
+    return (
+        f"The files of {source.name} have changed. Features use the new values from now on, and "
+        f"keep keys that the files lack. A model that learns from {source.table} gets both the old "
+        f"and the new rows. If the files correct the earlier ones: {command} --replace all"
+    )
+
+
+def _kept(source: Source, difference: Comparison, command: str) -> str:
+    return (
+        f"{source.table} keeps {rows_text(difference.missing)} from earlier loads that the files "
+        f"do not have. To keep only the rows of the files{_losing(difference)}: "
+        f"{command} --replace all"
+    )
+
+
+def _losing(difference: Comparison) -> str:
+    return f", and remove {rows_text(difference.streamed)} of the stream" * bool(
+        difference.streamed
+    )
+
+
+def _ambiguous(source: Source, difference: Comparison, command: str, again: bool) -> Conflict:
+    cost = "the stored row wins where ids are equal"
+    if not source.event_id:
+        cost = f"{rows_text(difference.repeated)} will count twice"
+    return Conflict(
+        f"the files of {source.name} have changed since they were loaded: they add "
+        f"{rows_text(difference.added)}, and lack {rows_text(difference.missing)} of "
+        f"{source.table}",
+        f"To keep only the rows of the files{_losing(difference)}: {command} --replace all\n"
+        f"To add them to the stored rows ({cost}): {command}{' --again' * again}",
+    )

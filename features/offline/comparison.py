@@ -1,0 +1,151 @@
+"""Compares the rows of files with those of a source's table, whatever their order and format."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.algebra.view import micros, typed_columns
+from tondo.features.definitions import FeatureView
+from tondo.features.offline.events import LakeEvents
+from tondo.features.offline.known_rows import Numbers, complete, row_digests
+from tondo.features.offline.lake import OFFSET, Condition, Lake
+from tondo.features.offline.load_review import Reader, rows_text
+from tondo.features.sources import Source
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """How files differ from the rows that a table got from files. Equal rows count separately.
+
+    ``added`` rows are only in the files, and ``missing`` ones only in the table. ``repeated`` rows
+    of the new files are already stored, and ``changed`` ones have a stored event id but other
+    values. The table also has ``streamed`` rows. ``filled`` columns have values only in the files,
+    and are not compared.
+    """
+
+    added: int
+    missing: int
+    repeated: int
+    changed: int
+    streamed: int
+    filled: tuple[str, ...]
+
+
+def compare(
+    lake: Lake, source: Source, loaded: Iterable[pa.Table], new: Iterable[pa.Table]
+) -> Comparison:
+    """Compares a table with the rows of files that it has ``loaded``, and of ``new`` files."""
+    table, names = LakeEvents(lake, source.table), [*source.given_columns]
+    snapshot, empty, streamed = table.latest(), set(names), 0
+    for rows in table.pieces(snapshot, [*names, OFFSET]):
+        empty -= {name for name in names if rows[name].null_count < rows.num_rows}
+        streamed += rows.num_rows - rows[OFFSET].null_count
+    columns = [name for name in names if name not in empty] or names
+    pieces = table.pieces(snapshot, [*names, OFFSET])
+    stored = _Rows.of((rows.filter(rows[OFFSET].is_null()) for rows in pieces), source, columns)
+    old, fresh = _Rows.of(loaded, source, columns), _Rows.of(new, source, columns)
+    both = np.concatenate([old.contents, fresh.contents])
+    is_repeated = np.isin(fresh.contents, stored.contents)
+    is_known_id = np.isin(fresh.ids, stored.ids) & (fresh.ids != 0)
+    return Comparison(
+        added=_surplus(both, stored.contents),
+        missing=_surplus(stored.contents, both),
+        repeated=int(is_repeated.sum()),
+        changed=int((is_known_id & ~is_repeated).sum()),
+        streamed=streamed,
+        filled=tuple(name for name in names if name in empty & fresh.with_values),
+    )
+
+
+def reload_remarks(
+    new: Reader,
+    earlier: Callable[[Sequence[Condition]], Reader],
+    source: Source,
+    views: Sequence[FeatureView],
+    count: int,
+) -> Iterator[str]:
+    """A remark if a load of ``count`` rows without ids may be an edited copy of an earlier one."""
+    hint = (
+        f"If the files have all rows that {source.table} should have: "
+        f"tondo features ingest {source.name} FILE --replace all"
+    )
+    if not source.has_facts:
+        time, keys = source.event_time, (key for view in views for key in view.entity.keys)
+        columns = [*dict.fromkeys([time, *(key for key in keys if key in source.columns)])]
+        times = [micros(rows[time]) for rows in new([time]) if rows.num_rows]
+        first, last = min(int(t.min()) for t in times), max(int(t.max()) for t in times)
+        stored = earlier([Condition(time, ">=", first), Condition(time, "<=", last)])
+        matches = _count_matches(new(columns), stored(columns), source, columns)
+        if 2 * matches > count:  # a few events may well share their time
+            yield (
+                f"stored rows have the same {', '.join(columns)} as {rows_text(matches)} of this "
+                f"load, and both count. {hint}"
+            )
+        return
+    columns = [*source.given_columns]
+    matches = _count_matches(new(columns), earlier(())(columns), source, columns)
+    if matches and views:
+        yield (
+            f"{matches:,} of these rows were in {source.table} already. Features use the latest, "
+            f"but for a model that learns from this table they count twice. {hint}"
+        )
+    elif matches:
+        yield (
+            f"{matches:,} of these rows were in {source.table} already and now count twice. " + hint
+        )
+    elif not views:
+        yield f"these rows were added to the earlier ones, which still count. {hint}"
+
+
+def _count_matches(
+    rows: Iterable[pa.Table], others: Iterable[pa.Table], source: Source, columns: Sequence[str]
+) -> int:
+    """How many rows agree with one of the ``others`` in these columns."""
+    digests = _joined([_digests(piece, source, columns) for piece in rows])
+    is_match = np.zeros(len(digests), dtype=bool)
+    for piece in others:
+        is_match |= np.isin(digests, _digests(piece, source, columns))
+    return int(is_match.sum())
+
+
+@dataclass(frozen=True, slots=True)
+class _Rows:
+    """Digests of rows and of their event ids (0 for none), and the columns that have values."""
+
+    contents: Numbers
+    ids: Numbers
+    with_values: frozenset[str]
+
+    @classmethod
+    def of(cls, pieces: Iterable[pa.Table], source: Source, columns: Sequence[str]) -> _Rows:
+        contents, ids, with_values = [], [], set[str]()
+        for rows in pieces:
+            contents.append(_digests(rows, source, columns))
+            ids.append(np.zeros_like(contents[-1]))
+            if source.id_columns and rows.num_rows:
+                has_id = complete(rows, source.id_columns)
+                ids[-1][has_id] = _digests(rows, source, source.id_columns)[has_id]
+            with_values |= {n for n in rows.column_names if rows[n].null_count < rows.num_rows}
+        return cls(_joined(contents), _joined(ids), frozenset(with_values))
+
+
+def _digests(rows: pa.Table, source: Source, columns: Sequence[str]) -> Numbers:
+    if not rows.num_rows:
+        return _joined([])
+    return np.asarray(row_digests([*typed_columns(rows, source, columns).values()])[0])
+
+
+def _joined(parts: Sequence[Numbers]) -> Numbers:
+    return np.concatenate([np.zeros(0, np.uint64), *parts])
+
+
+def _surplus(numbers: Numbers, others: Numbers) -> int:
+    """How many numbers remain if each of the ``others`` cancels one that equals it."""
+    values, counts = np.unique(numbers, return_counts=True)
+    ordered = np.sort(others)
+    matches = np.searchsorted(ordered, values, "right") - np.searchsorted(ordered, values)
+    return int(np.maximum(counts - matches, 0).sum())
