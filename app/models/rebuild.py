@@ -40,6 +40,7 @@ from tondo.training.package.parity import RECORDED_TOLERANCE, difference
 from tondo.training.package.samples import scores_of
 from tondo.training.provenance import CodeState, code_state, environment
 from tondo.training.run import RunInputs, RunPorts, run_steps
+from tondo.training.trainers.estimators.opaque import trusting_probes
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -208,7 +209,8 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> dict
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
         inputs = RunInputs(run.folder.name, {version.service: run.frame}, run.folder, CodeState(""))
-        outputs = run_steps(run.model, inputs, ports, "assemble").outputs
+        with trusting_probes(version.framework != "python"):
+            outputs = run_steps(run.model, inputs, ports, "assemble").outputs
         package = outputs["assemble"].value
         if package.digest != version.digest:
             package = with_earlier_baseline(package, outputs["prepare"].value)

@@ -33,7 +33,7 @@ from tondo.app.models.request import RunRequest
 from tondo.app.models.rows import RowSource
 from tondo.app.models.runs import record_run
 from tondo.app.models.signed_columns import checking_signature, in_signed_order
-from tondo.app.models.trainers import importing, near_trainer, trainer_of
+from tondo.app.models.trainers import importing, near_trainer, noting_unused, trainer_of
 from tondo.app.models.tuning import check_search, searched
 from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.client import Control, controlled_gallery, whoami
@@ -165,11 +165,13 @@ class Run:
 
     def _imported(self, given: Path) -> dict[str, Any]:
         plan = self._rows.plans()[self.model.service]
-        with unpacked(given) as (file, names):
+        with unpacked(given) as (file, logged):
+            names, family = logged.columns, self.model
             model = replace(self.model, parameters={**self.model.parameters, IMPORTED: file.name})
             model = in_signed_order(model, names, plan)
-            model = importing(model, replace(self.request, file=file), plan)
-            return self._result_of(checking_signature(model, names))
+            model = importing(model, replace(self.request, file=file), plan, logged)
+            model = noting_unused(checking_signature(model, names), family, plan)
+            return self._result_of(model)
 
     def _result_of(self, model: CanvasModel) -> dict[str, Any]:
         model = replace(model, baselines=()) if self.request.is_trial else model

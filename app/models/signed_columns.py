@@ -40,7 +40,7 @@ def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
         # The fitted columns may be converted or renamed, so names are matched with the family's.
         signed = {*names, *(c.name for name in names for c in _named(name, dataset.inputs))}
         if all(column in signed for column in read):
-            return fitted
+            return _noting_order(fitted, names, read, dataset)
         what = (
             f"the model's signature has {listed(names)}, but it would read the family's "
             f"{listed(read)} by position"
@@ -50,6 +50,23 @@ def checking_signature(model: CanvasModel, names: Sequence[str]) -> CanvasModel:
         return replace(fitted, remark="; ".join(filter(None, (fitted.remark, what))))
 
     return replace(model, train=checked)
+
+
+def _noting_order(
+    fitted: FittedModel, names: Sequence[str], read: Sequence[str], dataset: Dataset
+) -> FittedModel:
+    """Adds a remark if MLflow swaps the model's columns, which LightGBM does not notice."""
+    signed, used = (
+        [column.name for name in each for column in _named(name, dataset.inputs)]
+        for each in (names, read)
+    )
+    if fitted.framework != "lightgbm" or signed == used or sorted(signed) != sorted(used):
+        return fitted
+    remark = (
+        f"it gets {listed(read)} by name, as in training; MLflow answers differently, because it "
+        f"passes {listed(names)} by position"
+    )
+    return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
 
 
 def _named(name: str, columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:

@@ -18,7 +18,7 @@ from tondo.features.language.expressions import col
 from tondo.features.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
 from tondo.training.elsewhere import IMPORTED, UNTIL
-from tondo.training.package import matrix_columns
+from tondo.training.package import MatrixColumn, matrix_columns
 from tondo.training.package.answer import SINGLE, Answer
 from tondo.training.package.columns import LISTS, NUMERIC, TEXT, output_types
 from tondo.training.trainers.port import FittedModel, Trainer
@@ -27,6 +27,7 @@ from tondo.training.trainers.resumable import local_trainer
 if TYPE_CHECKING:
     from tondo.training.dataset import Dataset
     from tondo.training.package.intake import FileInputs
+    from tondo.training.package.mlflow import Logged
     from tondo.training.steps import RunContext
     from tondo.training.trainers.given import ImportOptions
 
@@ -61,7 +62,9 @@ def trainer_of(platform: Platform, model: CanvasModel, cluster: Cluster | None) 
     )
 
 
-def importing(model: CanvasModel, request: RunRequest, plan: ServicePlan) -> CanvasModel:
+def importing(
+    model: CanvasModel, request: RunRequest, plan: ServicePlan, logged: Logged
+) -> CanvasModel:
     """The model with a ``train`` step that imports the file of a request.
 
     Raises BadInput or DamagedData for a file that is refused whatever the rows are.
@@ -76,7 +79,9 @@ def importing(model: CanvasModel, request: RunRequest, plan: ServicePlan) -> Can
     classes = ClassOptions(label, request.positive_class, tuple(request.classes))
     if not is_pickle(file):
         model = with_inputs_of(file, inputs_of(file), model, plan)
-    return replace(model, train=partial(_import, file, ImportOptions(request.fill, classes)))
+    return replace(
+        model, train=partial(_import, file, ImportOptions(request.fill, classes, logged))
+    )
 
 
 def _import(
@@ -92,18 +97,41 @@ def _import(
     return (model_in if is_pickle(file) else file_model)(file, dataset, options)
 
 
+def noting_unused(model: CanvasModel, family: CanvasModel, plan: ServicePlan) -> CanvasModel:
+    """The model with a ``train`` step that says which of the family's columns it does not read."""
+    from tondo.training.package.file_columns import listed, unused_columns
+
+    train = model.train
+    assert train is not None
+
+    def noted(context: RunContext, dataset: Dataset) -> FittedModel:
+        fitted = train(context, dataset)
+        names = [column.name for column in fitted.columns or dataset.columns]
+        unused = unused_columns(names, _readable_columns(family, plan))
+        unused = [name for name in unused if name not in family.left_out]
+        remark = f"it does not read the family's {listed(unused)}" if unused else ""
+        return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
+
+    return replace(model, train=noted)
+
+
+def _readable_columns(model: CanvasModel, plan: ServicePlan) -> tuple[MatrixColumn, ...]:
+    """The declared columns, or else every output that a file could read."""
+    readable = (*NUMERIC, *LISTS, TEXT)
+    outputs = {name: col(name) for name, dtype in output_types(plan).items() if dtype in readable}
+    return matrix_columns(plan, outputs if model.columns is None else model.columns)
+
+
 def with_inputs_of(
     file: Path, inputs: FileInputs, model: CanvasModel, plan: ServicePlan
 ) -> CanvasModel:
     """Returns the model with the inputs of a file in its order, by name if it has names.
 
-    Raises BadInput if the file and a family disagree on the names.
+    Raises BadInput if the file names a column that the family lacks.
     """
     from tondo.training.package.file_columns import has_names, match_columns
 
-    readable = (*NUMERIC, *LISTS, TEXT)
-    outputs = {name: col(name) for name, dtype in output_types(plan).items() if dtype in readable}
-    columns = matrix_columns(plan, outputs if model.columns is None else model.columns)
+    columns = _readable_columns(model, plan)
     if not has_names(inputs.names, columns):
         return _with_numbers_only(file, inputs.count, model, plan)
     is_declared = model.columns is not None

@@ -50,9 +50,9 @@ ONLY_HERE_MAY = {
     "features/redis_server": {"redis"},
     "training/on_ray": {"ray", "xgboost"},
     "training/trainers/lightgbm": {"lightgbm"},
-    "training/trainers/sklearn": {"joblib", "sklearn"},
+    "training/trainers/sklearn": {"sklearn"},
     "training/trainers/estimators/": {
-        *("joblib", "onnx", "onnxmltools", "skl2onnx", "sklearn", "skops", "yaml"),
+        *("cloudpickle", "joblib", "onnx", "onnxmltools", "skl2onnx", "sklearn", "skops", "yaml"),
     },
     "training/package/own_code/": {"joblib", "mlflow", "pandas", "psutil"},
     "training/trainers/xgboost": {"xgboost"},
@@ -177,8 +177,8 @@ def test_nothing_is_pickled(all_modules: list[Any]) -> None:
     ]
     assert guilty == [
         "training/package/own_code/estimator.py",
+        "training/trainers/estimators/dumping.py",  # it writes those that the first one reads
         "training/trainers/estimators/pickled.py",
-        "training/trainers/sklearn.py",  # it writes those that the first one reads
     ]
 
 

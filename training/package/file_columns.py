@@ -31,17 +31,18 @@ def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
 def match_columns(
     names: Sequence[str], columns: Sequence[MatrixColumn], optional: Sequence[MatrixColumn] = ()
 ) -> list[MatrixColumn]:
-    """The family's columns in the order of a file, which may lack the ``optional`` ones.
+    """The family's columns that a file reads, in its order.
 
     A name is that of a column or of the output that it copies: ``view__feature``, ``view:feature``,
-    or ``feature`` if only one view has it. Raises BadInput if file and family disagree.
+    or ``feature`` if only one view has it. Raises BadInput for any other name, and then
+    also lists the ``columns`` that the file lacks, but not the ``optional`` ones.
     """
     known = _spellings([*columns, *optional])
     places = [_place(name, known) for name in names]
     read = list(dict.fromkeys(column for column, _ in filter(None, places)))
     unknown = [name for name, place in zip(names, places, strict=True) if place is None]
     missing = [column.name for column in columns if column not in read]
-    if unknown or missing:
+    if unknown:
         raise BadInput(
             f"the file has {listed(names)}, but the family has "
             f"{listed(column.name for column in (*columns, *optional))}"
@@ -56,6 +57,13 @@ def match_columns(
             "Put the items of each list together, from its first to its last.",
         )
     return read
+
+
+def unused_columns(names: Iterable[str], columns: Sequence[MatrixColumn]) -> list[str]:
+    """The names of the family's columns that none of these names stands for."""
+    known = _spellings(columns)
+    read = {known[name].name for name in names if name in known}
+    return [column.name for column in columns if column.name not in read]
 
 
 def _spellings(columns: Sequence[MatrixColumn]) -> dict[str, MatrixColumn]:

@@ -63,7 +63,7 @@ class Expected:
     would have no answer. ``categories`` has the number of categories in each column, 0 for numbers.
     ``classes`` are the indexes of the model's classes in the order of the answer, and
     ``has_classes`` says that the file names them. ``missing_texts`` has what an ONNX model reads
-    for a missing text, by input.
+    for a missing text, by input. ``rounds`` are those of XGBoost to keep, as in ``rewrite``.
     """
 
     columns: int
@@ -74,6 +74,7 @@ class Expected:
     classes: Sequence[int] = ()
     has_classes: bool = False
     missing_texts: Mapping[str, str] | None = None
+    rounds: int | None = None
 
 
 def take_in(path: Path, expected: Expected) -> GivenModel:
@@ -181,9 +182,8 @@ def _write_native(kind: str, path: Path, file: Path, expected: Expected) -> None
                 "it splits by category, and does not say what its codes mean",
                 "Fit it on pandas categories with XGBoost 3.1 or later, which saves their names.",
             )
-        rewrite(
-            path, file, classes if xgboost_files.scores_per_row(learner) == len(classes) else ()
-        )
+        fits = xgboost_files.scores_per_row(learner) == len(classes)
+        rewrite(path, file, classes if fits else (), expected.rounds)
     elif kind == "lightgbm":
         text = path.read_text("utf-8")
         fits = lightgbm_files.field(text, "num_tree_per_iteration") == [str(len(classes))]

@@ -6,6 +6,7 @@ import json
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -23,19 +24,44 @@ _DATA = (".json", ".lgb", ".onnx", ".txt", ".ubj", ".xgb")
 _SIGNATURE, _MODEL = "tondo-signature.json", "model"
 _FILES = {"xgboost": "data", "lightgbm": "data", "onnx": "data", "sklearn": "pickled_model"}
 """For each flavour whose model is a single file, what names it."""
+_XGBOOST_OPTIONS = (
+    "approx_contribs", "base_margin", "iteration_range", "ntree_limit", "output_margin",
+    "pred_contribs", "pred_interactions", "pred_leaf", "training",
+)  # fmt: skip
+"""The arguments of XGBoost's ``predict`` that change its answers unless they are false or zero.
+
+XGBoost's is the only one of these flavours that passes a signature's parameters on.
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Logged:
+    """How MLflow calls a model file.
+
+    ``columns`` are the names in its signature, and ``types`` MLflow's types for them. ``method`` is
+    that of a scikit-learn estimator. XGBoost predicts with the first ``rounds``, with all if that
+    is 0, and up to the best one if it is None.
+    """
+
+    columns: tuple[str, ...] = ()
+    types: Mapping[str, str] = field(default_factory=dict)
+    method: str = "predict"
+    rounds: int | None = None
 
 
 def file_in(folder: Path, scratch: Path) -> Path:
     """The model file in a folder of MLflow, or else an archive of the whole, made in ``scratch``.
 
-    If its signature names the columns, the file is packed with these for ``unpacked``.
+    The file is packed for ``unpacked`` with what MLflow adds to it. If that is more than ``Logged``
+    can say, the whole folder is packed, and MLflow itself serves it.
     Raises BadInput for another folder, and for a model that cannot predict.
     """
     try:
         about = yaml.safe_load((folder / "MLmodel").read_text())
-        flavours, names = about["flavors"], _column_names(about)
+        flavours = about["flavors"]
         flavour = next((name for name in _FILES if name in flavours), None)
         file = None if flavour is None else folder / str(flavours[flavour][_FILES[flavour]])
+        logged = None if flavour is None else _logged(about, flavour)
     except FileNotFoundError:
         raise BadInput(
             f"{folder} is a folder, but not one of MLflow",
@@ -43,43 +69,62 @@ def file_in(folder: Path, scratch: Path) -> Path:
         ) from None
     except (yaml.YAMLError, AttributeError, KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"{folder / 'MLmodel'} cannot be read: {error}") from error
-    if file is None:
+    if file is None or logged is None:
         if "python_function" not in flavours:
             raise BadInput(f"{folder} has a model that MLflow cannot call: {', '.join(flavours)}")
         whole = shutil.make_archive(str(scratch / "model"), "zip", folder)
         return Path(whole).rename(scratch / f"model{ARCHIVE}")
     if folder.resolve() not in file.resolve().parents:
         raise DamagedData(f"{folder / 'MLmodel'} names a file outside of its folder")
-    if not names or not file.is_file():
+    if logged == Logged() or not file.is_file():
         return file
     packed = scratch / f"{file.stem}{_DATA_ARCHIVE if file.suffix in _DATA else ARCHIVE}"
     with ZipFile(packed, "w", strict_timestamps=False) as archive:
-        archive.writestr(_SIGNATURE, json.dumps({"file": file.name, "columns": names}))
+        archive.writestr(_SIGNATURE, json.dumps({"file": file.name, **asdict(logged)}))
         archive.write(file, _MODEL)
     return packed
 
 
-def _column_names(about: Mapping[str, Any]) -> list[str]:
-    inputs = json.loads((about.get("signature") or {}).get("inputs") or "[]")
-    return [str(each["name"]) for each in inputs if "name" in each and each["type"] != "tensor"]
+def _logged(about: Mapping[str, Any], flavour: str) -> Logged | None:
+    """How MLflow calls the file of a flavour; None if only MLflow can do that."""
+    pyfunc, signature = about["flavors"].get("python_function") or {}, about.get("signature") or {}
+    loader, method = f"mlflow.{flavour}", pyfunc.get("predict_fn", "predict")
+    if pyfunc.get("loader_module", loader) != loader or pyfunc.get("config"):
+        return None
+    inputs = json.loads(signature.get("inputs") or "[]")
+    types = {
+        str(c["name"]): str(c["type"]) for c in inputs if "name" in c and c["type"] != "tensor"
+    }
+    if flavour != "xgboost":
+        return Logged(tuple(types), types, method)
+    model_class = about["flavors"][flavour].get("model_class", "xgboost.core.Booster")
+    defaults = {
+        each["name"]: each["default"] for each in json.loads(signature.get("params") or "[]")
+    }
+    first, last = defaults.pop("iteration_range", None) or (0, 0)
+    if first or any(map(defaults.get, _XGBOOST_OPTIONS)) or not model_class.startswith("xgboost."):
+        return None
+    # Unlike the estimators, a Booster does not stop at its best round.
+    rounds = int(last) if last or model_class.endswith(".Booster") else None
+    return Logged(tuple(types), types, method, rounds)
 
 
 @contextmanager
-def unpacked(file: Path) -> Iterator[tuple[Path, list[str]]]:
-    """The model file that ``file_in`` has packed, with the names of its columns.
+def unpacked(file: Path) -> Iterator[tuple[Path, Logged]]:
+    """The model file that ``file_in`` has packed, and how MLflow calls it.
 
-    Any other file is returned as it is, without names. Raises DamagedData.
+    Any other file is returned as it is. Raises DamagedData.
     """
     with TemporaryDirectory(prefix="tondo-mlflow-") as place:
         is_archive = file.suffix in (ARCHIVE, _DATA_ARCHIVE) and is_zipfile(file)
-        yield _extracted(file, Path(place)) if is_archive else (file, [])
+        yield _extracted(file, Path(place)) if is_archive else (file, Logged())
 
 
-def _extracted(file: Path, folder: Path) -> tuple[Path, list[str]]:
+def _extracted(file: Path, folder: Path) -> tuple[Path, Logged]:
     try:
         with ZipFile(file) as archive:
             if _SIGNATURE not in archive.namelist():
-                return file, []
+                return file, Logged()
             if any(member.compress_type != ZIP_STORED for member in archive.infolist()):
                 raise ValueError("it is compressed")
             about = json.loads(archive.read(_SIGNATURE))
@@ -88,7 +133,13 @@ def _extracted(file: Path, folder: Path) -> tuple[Path, list[str]]:
                 raise ValueError(f"{model.name} is not only data")
             with archive.open(_MODEL) as source, model.open("wb") as target:
                 shutil.copyfileobj(source, target)
-            return model, [str(name) for name in about["columns"]]
+            rounds = about.get("rounds")  # clients of earlier releases send only the columns
+            return model, Logged(
+                tuple(map(str, about["columns"])),
+                dict(about.get("types", {})),
+                str(about.get("method", "predict")),
+                None if rounds is None else int(rounds),
+            )
     except (BadZipFile, IsADirectoryError, KeyError, TypeError, ValueError) as error:
         hint = "Import the folder that MLflow saved."
         raise DamagedData(f"{file.name} cannot be read: {error}", hint) from error

@@ -32,6 +32,7 @@ from tondo.training.package.columns import (
 from tondo.training.package.file_columns import listed
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
 from tondo.training.package.intake import KINDS, Expected, GivenModel, take_in
+from tondo.training.package.mlflow import Logged
 from tondo.training.package.parity import FLOAT32_TOLERANCE
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.package.structure import read_booster
@@ -53,6 +54,7 @@ class ImportOptions:
 
     fill: str = ""
     classes: ClassOptions = field(default_factory=ClassOptions)
+    logged: Logged = field(default_factory=Logged)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -64,6 +66,7 @@ class _Reading:
     remarks: Sequence[str] = ()
     missing_texts: dict[str, str] | None = None
     whole_numbers: Sequence[int] = ()
+    best_round: str | None = None
 
 
 def family_rows(dataset: Dataset) -> FamilyRows:
@@ -101,10 +104,16 @@ def file_model(
         classes=match.indexes if match else (),
         has_classes=bool(classes),
         missing_texts=reading.missing_texts,
+        rounds=options.logged.rounds,
     )
     model = load(file, expected)
     scores = _scores(model, answer, prepare(dataset.validate.table))
     remarks = [*reading.remarks, confirm_match(match, answer, scores, dataset.validate.label)]
+    if reading.best_round is not None and expected.rounds is None:
+        remarks.append(
+            f"it stopped early, and predicts with the rounds up to {reading.best_round}; "
+            "to use all rounds, as Booster.predict does, save it with joblib"
+        )
     if kind == "onnx":
         from tondo.training.package.onnx_models import fill_of
 
@@ -185,13 +194,9 @@ def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     _check_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
     _check_levels(xgboost_files.quantile_levels(learner), dataset.answer)
     categories = xgboost_files.stored_categories(learner, lambda at: rows.distinct(inputs[at]))
-    attributes, remarks = learner.get("attributes", {}), []
-    if "best_iteration" in attributes and "scikit_learn" not in attributes:
-        remarks.append(
-            f"it stopped early, and predicts with the rounds up to {attributes['best_iteration']}; "
-            "to use all rounds, as Booster.predict does, save it with joblib"
-        )
-    return _Reading(_typed(dataset.columns, categories, rows), remarks=remarks)
+    attributes = learner.get("attributes", {})
+    best = None if "scikit_learn" in attributes else attributes.get("best_iteration")
+    return _Reading(_typed(dataset.columns, categories, rows), best_round=best)
 
 
 def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:

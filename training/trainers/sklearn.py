@@ -23,6 +23,7 @@ from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code import estimator as served
 from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.package.reasons import reason
+from tondo.training.trainers.estimators.dumping import dump_estimator
 from tondo.training.trainers.estimators.forms import (
     Form,
     encoder_categories,
@@ -30,7 +31,8 @@ from tondo.training.trainers.estimators.forms import (
     split_thresholds,
 )
 from tondo.training.trainers.estimators.gaps import filled, needed_numbers
-from tondo.training.trainers.estimators.graph import NotConvertible, converted, graph_of
+from tondo.training.trainers.estimators.graph import NotConvertible, converted, graph_of, text_steps
+from tondo.training.trainers.estimators.opaque import why_opaque
 from tondo.training.trainers.estimators.probes import ProbedColumn
 from tondo.training.trainers.estimators.readers import Reader, input_names_of, readers_of
 from tondo.training.trainers.estimators.reference import NoAnswer, Reference, check_equal
@@ -123,6 +125,10 @@ def model_of(
         try:
             fitted = convert()
             check_equal(fitted, reference, dataset, expected, columns)
+            # Last, because the reason is part of the package, whose digest must not change.
+            texts = {column.name for column in fitted.columns if column.categories is not None}
+            if opaque := why_opaque(estimator, text_steps(estimator, texts)):
+                raise NotConvertible(opaque)
         except (BadInput, DamagedData) as error:
             why = why or error.what
         except MemoryError:
@@ -280,13 +286,12 @@ def _texts(values: Any, known: Sequence[Any]) -> list[str]:
 
 def _with_sklearn(reference: Reference, dataset: Dataset, why: str) -> FittedModel:
     """The estimator itself as a pickle, which only the model's own process reads."""
-    import joblib
     import sklearn
 
     with TemporaryDirectory() as place:
         folder = Path(place)
         try:
-            joblib.dump(reference.estimator, folder / served.FILE)
+            dump_estimator(reference.estimator, folder / served.FILE)
         except Exception as error:  # pickle raises whatever the objects raise
             raise TrainingError(
                 f"{type(reference.estimator).__name__} cannot be saved: {reason(error)}",

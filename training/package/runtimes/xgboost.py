@@ -32,21 +32,27 @@ class XGBoostRuntime(Runtime):
         return np.asarray(scores, dtype=np.float64)
 
 
-def rewrite(source: Path, target: Path, classes: Sequence[int] = ()) -> None:
+def rewrite(
+    source: Path, target: Path, classes: Sequence[int] = (), rounds: int | None = None
+) -> None:
     """Converts any model file of XGBoost to UBJSON, without the names of features and categories.
 
     It returns the ``classes`` in their order, by default all or the positive one.
     A model that returns the most probable class returns the probabilities of all classes instead.
-    If training stopped early, only the rounds up to the best one are kept, because XGBoost's own
-    estimators predict with those.
+    It keeps the first ``rounds``, or all for 0. By default, it keeps those up to the best one if
+    training stopped early, because XGBoost's own estimators predict with those.
     """
     booster = xgboost.Booster(model_file=source)
     booster.feature_names = booster.feature_types = None
     if orjson.loads(booster.save_config())["learner"]["objective"]["name"] == "multi:softmax":
         booster.set_param({"objective": "multi:softprob"})
     best = booster.attr("best_iteration")
-    if best is not None:
-        booster = booster[: int(best) + 1]
+    if rounds is None and best is not None:
+        rounds = int(best) + 1
+    if rounds:
+        booster = booster[:rounds]
+    elif best is not None:
+        booster.set_attr(best_iteration=None)
     learner = read_ubjson(bytes(booster.save_raw("ubj")))["learner"]
     is_reordered = list(classes) not in ([], [1], [*range(max(len(classes), 2))])
     if is_reordered or len(trees_of(learner).get("cats", {}).get("enc", ())):

@@ -29,8 +29,16 @@ class Forms:
     remarks: Sequence[str] = ()
 
 
-def forms_of(readers: Sequence[Reader], columns: Sequence[MatrixColumn], rows: FamilyRows) -> Forms:
-    """Converts the columns of an imported estimator. Raises BadInput if one cannot be converted."""
+def forms_of(
+    readers: Sequence[Reader],
+    columns: Sequence[MatrixColumn],
+    rows: FamilyRows,
+    signature: Mapping[str, str],
+) -> Forms:
+    """Converts the columns of an imported estimator. Raises BadInput if one cannot be converted.
+
+    ``signature`` has MLflow's type for each column, if MLflow saved the estimator.
+    """
     by_name = {column.name: column for column in columns}
     encoded, converted, forms, remarks = encoder_categories(readers), [], {}, []
     pandas = dict(pair for reader in readers for pair in _pandas_categories(reader, by_name, rows))
@@ -46,6 +54,8 @@ def forms_of(readers: Sequence[Reader], columns: Sequence[MatrixColumn], rows: F
                 remarks.append(f"it tells None from NaN in {name}, and gets NaN if that is missing")
         else:
             column, form = _plain(column, own, rows)
+            if name in signature and rows.dtype(column) in NUMERIC:
+                form = _signed(signature[name], rows.dtype(column), own) or form
         converted.append(column)
         if form:
             forms[name] = form
@@ -225,6 +235,19 @@ def _plain(
     if dtype == "float" or rows.values(column).null_count or (is_imputed and dtype == "bool"):
         return column, None
     return column, {"dtype": "int64" if dtype == "int" else "bool"}
+
+
+def _signed(kind: str, dtype: str, readers: Sequence[Reader]) -> Form | None:
+    """The form of numbers whose type in MLflow is ``kind``, if it matters and loses no value."""
+    if kind == "float":
+        return {"dtype": "float32"}
+    if not any(reader.runs_user_code for reader in readers):
+        return None
+    if kind == "double":
+        return {"dtype": "float64"}
+    if kind in ("integer", "long") and dtype != "float":
+        return {"dtype": "int64"}
+    return {"dtype": "bool"} if kind == "boolean" and dtype == "bool" else None
 
 
 def _reads_numbers(reader: Reader) -> bool:

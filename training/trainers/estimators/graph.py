@@ -6,7 +6,7 @@ asked once for every text that it can tell from others.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from copy import deepcopy
 from dataclasses import dataclass
 from itertools import pairwise
@@ -66,6 +66,17 @@ def graph_of(pipeline: Any, frame: Any, texts: Mapping[str, Sequence[str]], type
         builder.add(part, [places[name] for name in part.names])
     body = converted(Pipeline(pipeline.steps[1:]), builder.width)
     return Graph(builder.joined(body), {name: texts.get(name) for name in columns})
+
+
+def text_steps(pipeline: Any, texts: Container[str]) -> dict[str, tuple[Any, int]]:
+    """The transformers that ``graph_of`` replaces by tables, with their numbers of columns."""
+    first = pipeline.steps[0][1] if hasattr(pipeline, "steps") else None
+    known, steps = list(getattr(first, "feature_names_in_", ())), {}
+    for name, transformer, selected in getattr(first, "transformers_", ()) if known else ():
+        names = selected_names(selected, known)
+        if any(each in texts for each in names):
+            steps[name] = transformer, len(names)
+    return steps
 
 
 def _without_names(estimator: Any) -> Any:

@@ -19,19 +19,23 @@ from tondo.training.package.file_columns import has_names, match_columns
 from tondo.training.package.fitted_types import as_numbers
 from tondo.training.package.intake import KINDS, Expected, GivenModel, tried
 from tondo.training.package.lightgbm_files import check_objective
+from tondo.training.package.mlflow import Logged
 from tondo.training.package.own_code.values import kinds_of
+from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.trainers.estimators.forms import (
     encoder_categories,
     forms_of,
     lightgbm_text,
     xgboost_booster,
 )
+from tondo.training.trainers.estimators.opaque import why_opaque
 from tondo.training.trainers.estimators.readers import (
     Reader,
     input_names_of,
     readers_of,
     used_names,
 )
+from tondo.training.trainers.estimators.reference import Reference
 from tondo.training.trainers.given import MEDIAN, ImportOptions, family_rows, file_model
 from tondo.training.trainers.port import FittedModel
 from tondo.training.trainers.sklearn import Usage, check_probabilities, model_of
@@ -43,6 +47,7 @@ if TYPE_CHECKING:
 def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> FittedModel:
     """The model of an estimator or a booster. Raises BadInput if it does not fit the family."""
     library, is_booster = Reader(estimator, ()).library, type(estimator).__name__ == "Booster"
+    _check_method(options.logged.method, dataset)
     names = input_names_of(estimator)
     names = names if has_names(names, dataset.inputs) else []
     used = used_names(estimator, names) if names else []
@@ -51,6 +56,8 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
         names = used = [column.name for column in dataset.columns]
     dataset = reading(dataset, used, _input_count(estimator))
     if is_booster and library == "xgboost":  # it reads no data frames, and has nothing but its file
+        if opaque := why_opaque(estimator, {}):
+            raise BadInput(opaque, "Call it from a class of your own: see custom_model.")
         return _native(estimator, library, dataset, options, ())
     if library == "lightgbm":
         settings = estimator.params if is_booster else vars(estimator)
@@ -63,17 +70,49 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     native = partial(_native, estimator, library, dataset, options, classes)
     remarks: list[str] = []
     if names:
-        forms = forms_of(readers, dataset.inputs, family_rows(dataset))
+        forms = forms_of(readers, dataset.inputs, family_rows(dataset), options.logged.types)
         dataset, remarks = replace(dataset, inputs=forms.columns), [*forms.remarks]
         usage = replace(usage, forms=forms.by_name)
     is_native = library in ("lightgbm", "xgboost")
     fitted = model_of(estimator, dataset, usage, native if is_native else None)
     assert fitted.expected is not None
+    if names and fitted.framework == "python":
+        _check_integers(estimator, replace(dataset, inputs=fitted.columns), usage, options.logged)
     remarks.append(confirm_match(match, dataset.answer, fitted.expected, dataset.validate.label))
     if options.fill not in ("", MEDIAN):
         remarks.append(f"--fill {options.fill} has no effect: it is only for ONNX files")
     remarks = [remark for remark in remarks if remark not in fitted.remark]
     return replace(fitted, remark="; ".join(filter(None, [fitted.remark, *remarks])))
+
+
+def _check_method(method: str, dataset: Dataset) -> None:
+    """Raises BadInput if MLflow scores each class, where the family would call ``predict``."""
+    if method != "predict" and dataset.answer.kind not in ("probability", "classes"):
+        raise BadInput(
+            f"MLflow calls the model's {method}, but the family's answer is {dataset.answer.kind}",
+            "Set answer= in model.py to 'probability' or 'classes', or log the model with "
+            "pyfunc_predict_fn='predict'.",
+        )
+
+
+def _check_integers(estimator: Any, dataset: Dataset, usage: Usage, logged: Logged) -> None:
+    """Raises BadInput if it tells the family's floats from the integers that MLflow passes."""
+    rows = dataset.frame("validate")
+    signed = [name for name in rows if logged.types.get(name) in ("integer", "long")]
+    floats = [name for name in signed if name not in usage.forms and rows[name].dtype.kind == "f"]
+    rows = rows[(rows[floats] % 1 == 0).all(axis=1)].reset_index(drop=True)
+    if not floats or rows.empty:
+        return
+    classes = None if usage.classes is None else list(usage.classes)
+    about = {"classes": classes, "codes": None, "dtype": usage.dtype, "forms": usage.forms}
+    reference = Reference(estimator, about)
+    expected = reference.answers(rows.astype(dict.fromkeys(floats, "int64")))
+    if difference(expected, reference.answers(rows)) > FLOAT32_TOLERANCE:
+        raise BadInput(
+            f"the model's signature has integers for {', '.join(floats)}, and it answers "
+            "differently for the family's floats",
+            "Declare these features as integers, or log the model with them as doubles.",
+        )
 
 
 def reading(dataset: Dataset, names: Sequence[str], count: int | None) -> Dataset:

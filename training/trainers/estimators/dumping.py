@@ -1,0 +1,61 @@
+"""Writes the pickle that a model's own process reads."""
+
+from __future__ import annotations
+
+import sys
+import sysconfig
+from collections.abc import Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from pickle import PicklingError
+from types import ModuleType
+from typing import Any
+
+from tondo.features.project_folders import import_folders
+from tondo.training.trainers.estimators.opaque import foreign_code
+
+
+def dump_estimator(estimator: Any, file: Path) -> None:
+    """Pickles an estimator, with the custom code that the model's process could not import."""
+    import joblib
+
+    names = {getattr(code, "__module__", None) or "builtins" for code in foreign_code(estimator)}
+    local = [name for name in sorted(names) if not _is_installed(name)]
+    if not local:
+        with suppress(PicklingError, AttributeError):  # a lambda, or a nested function
+            joblib.dump(estimator, file)
+            return
+    try:
+        import cloudpickle
+    except ImportError:  # joblib has its own copy before version 1.6
+        from joblib.externals import cloudpickle
+    with ExitStack() as stack:
+        # Its neighbours too, because it may call helpers that it imports from them.
+        for module in _modules_near(local):
+            cloudpickle.register_pickle_by_value(module)
+            stack.callback(cloudpickle.unregister_pickle_by_value, module)
+        file.write_bytes(cloudpickle.dumps(estimator))
+
+
+def _is_installed(name: str) -> bool:
+    """Whether a module belongs to Python or to an installed package."""
+    file = getattr(sys.modules.get(name), "__file__", None)
+    if file is None or name == "__main__":
+        return name in sys.stdlib_module_names
+    is_standard = Path(file).is_relative_to(sysconfig.get_path("stdlib"))
+    return is_standard or not {"site-packages", "dist-packages"}.isdisjoint(Path(file).parts)
+
+
+def _modules_near(names: Sequence[str]) -> list[ModuleType]:
+    """The loaded modules of the projects that these modules are in."""
+    files = {name: getattr(module, "__file__", None) for name, module in [*sys.modules.items()]}
+    projects = {import_folders(Path(file))[1] for name in names if (file := files.get(name))}
+    return [
+        sys.modules[name]
+        for name, file in files.items()
+        if file
+        and any(Path(file).is_relative_to(project) for project in projects)
+        and sys.modules[name].__name__ == name
+        and name.partition(".")[0] != "tondo"
+        and not _is_installed(name)
+    ]

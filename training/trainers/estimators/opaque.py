@@ -1,0 +1,95 @@
+"""Finds code in an estimator that its library did not write.
+
+No set of test rows shows that a converted model does what such code does for every input.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+import numpy as np
+
+_LIBRARIES = ("lightgbm", "sklearn", "xgboost")
+_ONLY_FOR_FITTING = frozenset({
+    "_class_weight", "_fobj", "_objective", "_scorer", "callbacks", "cv", "eval_metric",
+    "feature_name_combiner", "objective", "param_distributions", "param_grid", "cv_results_",
+    "refit", "score_func", "scorer_", "scoring", "transformers",
+})  # fmt: skip
+"""Attributes that prediction does not use. A ColumnTransformer predicts with ``transformers_``."""
+_TRUSTS_PROBES = ContextVar("trusts_probes", default=False)
+
+
+@contextmanager
+def trusting_probes(is_trusting: bool) -> Iterator[None]:
+    """Converts opaque code as earlier releases did, to rebuild a version that they converted."""
+    token = _TRUSTS_PROBES.set(is_trusting)
+    try:
+        yield
+    finally:
+        _TRUSTS_PROBES.reset(token)
+
+
+def why_opaque(estimator: Any, text_steps: Mapping[str, tuple[Any, int]]) -> str:
+    """Why only the estimator itself can give its answers; "" if a converted model can.
+
+    ``text_steps`` has the transformers that tables would replace, with their numbers of columns.
+    """
+    if _TRUSTS_PROBES.get():
+        return ""
+    if (code := next(foreign_code(estimator), None)) is not None:
+        name = getattr(code, "__name__", type(code).__name__)
+        return f"it runs custom code ({name}), which cannot be converted"
+    for name, (transformer, columns) in text_steps.items():
+        if not _is_lookup(transformer, columns):
+            return f"{name} does more with texts than encode each one"
+    return ""
+
+
+def foreign_code(estimator: Any) -> Iterator[Any]:
+    """The functions, transformers and models in an estimator that are not the libraries' own."""
+    waiting, seen = [estimator], dict[int, Any]()
+    while waiting:
+        value = waiting.pop()
+        if isinstance(value, str | int | float | type) or id(value) in seen:
+            continue
+        seen[id(value)] = value
+        is_code = callable(value) or hasattr(value, "transform") or hasattr(value, "predict")
+        package = str(getattr(value, "__module__", type(value).__module__)).partition(".")[0]
+        if isinstance(value, Mapping):
+            waiting += value.values()
+        elif isinstance(value, list | tuple):
+            waiting += value
+        elif isinstance(value, np.ndarray):
+            waiting += value.ravel().tolist() if value.dtype == object else ()
+        elif package == "pandas" and not callable(value):  # frames have a method transform
+            continue
+        elif is_code and package not in _LIBRARIES:
+            yield value
+        elif package in _LIBRARIES:
+            attributes = getattr(value, "__dict__", {})
+            waiting += [v for name, v in attributes.items() if name not in _ONLY_FOR_FITTING]
+
+
+def _is_lookup(transformer: Any, columns: int) -> bool:
+    """Whether each output depends only on which of an encoder's categories one column has."""
+    is_encoded = False
+    for step in _flattened(transformer):
+        kind = type(step).__name__
+        if kind in ("OneHotEncoder", "OrdinalEncoder", "TargetEncoder"):
+            is_encoded = True
+        elif kind == "SimpleImputer" or (kind == "FunctionTransformer" and step.func is None):
+            continue
+        elif not is_encoded or (columns > 1 and not kind.endswith("Scaler")):
+            return False
+    return True
+
+
+def _flattened(step: Any) -> Iterator[Any]:
+    if hasattr(step, "steps"):
+        for _, inner in step.steps:
+            yield from _flattened(inner)
+    elif step is not None and not isinstance(step, str):
+        yield step
