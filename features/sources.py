@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from tondo.features.checks import check_kind, check_texts, checked_duration, set_fields, strings
+from tondo.features.creations import record
 from tondo.features.dtypes import DType, dtype_of, is_list
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
@@ -58,6 +59,7 @@ class Entity(ByValue):
         types = tuple(dtype_of(t) for t in (self.type if several else [self.type] * len(keys)))
         set_fields(self, keys=keys, types=types, tags=strings(self.tags))
         self._check_keys()
+        record(self)
 
     def _check_keys(self) -> None:
         place = f"entity {self.name!r}"
@@ -166,6 +168,7 @@ class Source(ByValue):
         self._set_joins()
         if self.schema is not None:
             self._set_schema(self.schema)
+        record(self)
 
     def _set_format(self) -> None:
         place = f"source {self.name!r}"

@@ -9,6 +9,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.checks import checked_duration, set_fields
+from tondo.features.creations import record
 from tondo.features.durations import SECOND
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import ARRIVED
@@ -276,6 +277,7 @@ class CanvasModel:
                 f"{self.family}: metric {self.metric!r} does not fit {self.objective}",
                 f"Choose one of {', '.join(self.kind.metrics)}.",
             )
+        record(self)
 
     def _check_fitting(self) -> None:
         """Checks ``refit``, and that the rows can be weighted by ``half_life``."""

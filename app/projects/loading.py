@@ -12,7 +12,7 @@ import inspect
 import re
 import sys
 import traceback
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -24,10 +24,11 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.resources import Resource, make, of_definition, read_yaml
 from tondo.app.errors import BadInput, DefinitionError, NotFound, TondoError
-from tondo.app.projects import model_checks, unapplied
+from tondo.app.projects import dropped, model_checks, unapplied
 from tondo.app.projects.field_warnings import field_warnings
 from tondo.app.projects.source_lines import YAML, placed_at, places_of
 from tondo.app.projects.unapplied import BIND_DEFINITION, FAMILY, MOVE_MODEL, Unapplied
+from tondo.features.creations import Creation, recording
 from tondo.features.definitions import Entity, FeatureService, FeatureView, RequestView, Source
 from tondo.features.extras import install_hint
 from tondo.features.library import Library
@@ -168,11 +169,12 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
     files = sorted(path for path in directory.iterdir() if path.suffix.lower() in YAML)
     resources = [resource for file in files for resource in _read_yaml(file)]
     modules: dict[Path, ModuleType] = {}
-    if file := _find(directory, DEFINITIONS_FILE):
-        modules[file] = _run(file)
-        resources += _definitions(file, modules[file], earlier)
+    creations: list[Creation] = []
+    if main := _find(directory, DEFINITIONS_FILE):
+        modules[main] = _run(main, creations)
+        resources += _definitions(main, modules[main], earlier)
     for file in model_files(directory):
-        modules[file] = _run(file)
+        modules[file] = _run(file, creations)
         resources.append(_family(file, modules[file]))
     if not resources:
         raise NotFound(
@@ -185,35 +187,52 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
         replace(r, project=name, origin=str(directory) if r.kind == "Project" else r.origin)
         for r in resources
     ]
-    others = [*unapplied.in_directory(directory, modules)]
+    creations = [each for each in creations if dropped.is_in_project(each, directory)]
+    others = [*dropped.candidates(creations, main), *unapplied.in_directory(directory, modules)]
     for file, module in modules.items():
         if file.parent == directory:
             others += _nested_definitions(file, module)
         others += _other_models(file, module)
-    warnings = tuple(line for file in modules for line in unapplied.overwritten(file))
+    warnings = _code_warnings(modules, creations, resources)
     models = tuple(_model_in(modules[file], file) for file in model_files(directory))
     return Loaded(name, tuple(unique(placed)), True, _without_repeats(others), warnings, models)
 
 
 def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
-    module = _run(file)
+    creations: list[Creation] = []
+    module = _run(file, creations)
+    if file.name.lower() == DEFINITIONS_FILE:
+        creations = [each for each in creations if dropped.is_in_project(each, file.parent)]
+    else:
+        creations = [each for each in creations if each.file == file]
     resources = _definitions(file, module, earlier)
     models: tuple[CanvasModel, ...] = ()
     if len(file.parents) > 2 and file in model_files(file.parents[2]):
         resources.append(_family(file, module))
         models = (_model_in(module, file),)
     others = [
+        *dropped.candidates(creations, file),
         *unapplied.in_file(file),
         *_nested_definitions(file, module),
         *_other_models(file, module),
     ]
-    warnings = tuple(unapplied.overwritten(file))
+    warnings = _code_warnings({file: module}, creations, resources)
     loaded = _load_file(file, resources)
     return replace(loaded, others=_without_repeats(others), warnings=warnings, models=models)
 
 
+def _code_warnings(
+    modules: Mapping[Path, ModuleType], creations: Sequence[Creation], resources: Sequence[Resource]
+) -> tuple[str, ...]:
+    """The warnings about what the Python files that were run overwrite or never create."""
+    warnings = list(dropped.overwritten(creations, resources))
+    for file, module in modules.items():
+        warnings += [*unapplied.overwritten(file), *dropped.unused_generators(file, module)]
+    return tuple(warnings)
+
+
 def _without_repeats(others: Iterable[Unapplied]) -> tuple[Unapplied, ...]:
-    """Each once. Parsing comes before running, because it knows the line."""
+    """Each once, as it was first reported."""
     first: dict[tuple[str, object], Unapplied] = {}
     for each in others:
         first.setdefault((each.kind, each.name or each.file), each)
@@ -361,15 +380,18 @@ def unique(resources: Iterable[Resource]) -> list[Resource]:
     return list(seen.values())
 
 
-def _run(file: Path) -> ModuleType:
-    """Executes a file as a module with a unique name, so that projects do not conflict."""
+def _run(file: Path, creations: list[Creation] | None = None) -> ModuleType:
+    """Executes a file as a module with a unique name, so that projects do not conflict.
+
+    The definitions that it creates are added to ``creations``.
+    """
     name = f"_tondo_project_{hashlib.sha256(str(file).encode()).hexdigest()[:12]}"
     loader = SourceFileLoader(name, str(file))  # Python's default requires the suffix .py
     spec = importlib.util.spec_from_file_location(name, file, loader=loader)
     if spec is None or spec.loader is None or not file.exists():
         raise NotFound(f"there is no file {file}")
     module = importlib.util.module_from_spec(spec)
-    with _importable(import_folders(file)), _located(file):
+    with _importable(import_folders(file)), _located(file), recording(creations):
         sys.modules[name] = module
         spec.loader.exec_module(module)
     return module

@@ -97,7 +97,7 @@ def in_file(file: Path) -> Iterator[Unapplied]:
 
 
 def overwritten(file: Path) -> Iterator[str]:
-    """Warnings for definitions and entries of dicts that a later one with their name replaces."""
+    """Warnings for models and entries of dicts that a later one with their name replaces."""
     tree = _parsed(file)
     yield from _repeated_keys(file, tree)
     kinds = _constructors(tree)
@@ -107,7 +107,7 @@ def overwritten(file: Path) -> Iterator[str]:
             continue
         call, variable = statement.value, ast.unparse(statement.targets[0])
         kind, name = kinds.get(_callee(call)), _name(call)
-        if kind and name:
+        if kind == FAMILY and name:
             other = earlier.get((variable, kind, name), call)
             earlier[variable, kind, name] = call
             if ast.dump(other) != ast.dump(call):

@@ -161,3 +161,69 @@ def test_a_correct_chain_has_no_warnings(shop: Path, tondo: Tondo) -> None:
     """Keys and earlier parts are known names."""
     add(shop, "more.yaml", chain("when: {card: [NO, 007], quick: [0.40, 0.60]}"))
     assert tondo("plan", shop, "-o", "json").data["warnings"] == []
+
+
+MAKE = (
+    "from dataclasses import replace\nfrom tondo.features import Entity\n"
+    "def make(name, key='k'):\n    entity = Entity(name, key=key)\n    return entity\n"
+)
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "for n in ('lost', 'kept'):\n    x = make(n)",
+        "x = make('lost')\nx = make('kept')",
+        "x = make('lost')\nx = replace(x, name='kept')",
+        "x = make('kept')\nfor n in ('lost', 'kept'):\n    y = replace(x, name=n)",
+        "def setup():\n    make('lost')\nsetup()",
+        "class Views:\n    x = make('lost')",
+        "x = {'same': make(n) for n in ('lost', 'kept')}",
+        "x = {make('lost')}",
+        "x = [[make('lost')]]",
+        "x = make('lost')\ndel x",
+        "for key in 'ab':\n    x = make('lost', key)",
+        "lost = (make(n) for n in 'ab')",
+    ],
+)
+def test_a_definition_that_is_created_and_dropped_is_named(shop: Path, code: str) -> None:
+    """However the code creates it, and whether the project or only the file is loaded."""
+    file = add(shop, "definitions.py", MAKE + code)
+    for path in (shop, file):
+        (warning,) = load_paths([path])[2]
+        assert warning.startswith(str(file))
+        assert "lost" in warning.removeprefix(str(file))
+        assert "kept" not in warning.removeprefix(str(file))
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "_x = make('a')",
+        "x = [make(n) for n in 'ab']",
+        "x = replace(make('template'), name='a')",
+        "x = make('a')\nx = replace(x, key='other')",
+        "x = make('a')\nx = make('a')",
+        "x = replace(payments, schema=None).with_schema(payments.columns)",
+        "import sys\nsys.path.append({library!r})\nfrom shared_entities import a\nsys.path.pop()",
+    ],
+)
+def test_copies_and_other_libraries_are_not_reported(
+    shop: Path, tmp_path_factory: pytest.TempPathFactory, code: str
+) -> None:
+    """Nor is anything that is applied."""
+    library = tmp_path_factory.mktemp("library")
+    add(library, "shared_entities.py", f"{MAKE}a, b = make('a'), make('b')")
+    add(shop, "definitions.py", MAKE + code.format(library=str(library)))
+    assert load_paths([shop])[2] == []
+
+
+def test_a_private_name_in_a_second_file_is_named(shop: Path) -> None:
+    """A star import leaves it out, and the hint works."""
+    add(shop, "more.py", f"{MAKE}_x = make('lost')")
+    add(shop, "definitions.py", "from more import *")
+    (warning,) = load_paths([shop])[2]
+    assert "Entity/lost" in warning
+    assert "import that by name" in warning
+    add(shop, "definitions.py", "from more import _x")
+    assert load_paths([shop])[2] == []

@@ -1,0 +1,94 @@
+"""Finds the definitions and models that a project's code creates, but does not hand over."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+from tondo.app.control.resources import DEFINITIONS, Resource
+from tondo.app.projects.unapplied import FAMILY, MOVE_MODEL, Unapplied
+from tondo.features.creations import Creation
+from tondo.features.fingerprint import silent
+from tondo.features.project_folders import DEFINITIONS_FILE, is_project
+from tondo.features.serial import to_data
+
+_KEEP = "Assign it to a variable of its own, or append it to a flat list"
+_DEFINITIONS = tuple(DEFINITIONS.values())
+
+
+def is_in_project(creation: Creation, directory: Path) -> bool:
+    """Whether the project's own code ran; from a library it may import as little as it likes."""
+    file = creation.file
+    if not file.is_relative_to(directory) or "site-packages" in file.relative_to(directory).parts:
+        return False
+    return not any(is_project(each) for each in file.parents if directory in each.parents)
+
+
+def candidates(creations: Sequence[Creation], main: Path | None) -> Iterator[Unapplied]:
+    """Everything that was created, except templates and the sources of spines.
+
+    ``main`` is the file whose variables are applied.
+    """
+    templates = [c.original for c in creations if not (c.is_internal or c.is_original_bound)]
+    spines = [c.definition.spine.table for c in creations if _is_model(c.definition)]
+    used = {id(each) for each in (*templates, *spines)}
+    for each in creations:
+        definition = each.definition
+        if each.is_internal or id(definition) in used:
+            continue
+        if _is_model(definition):
+            yield Unapplied(each.file, each.line, FAMILY, definition.family, MOVE_MODEL)
+        else:
+            how = "." if each.file == main else f", and import that by name in {DEFINITIONS_FILE}."
+            kind = type(definition).__name__
+            yield Unapplied(each.file, each.line, kind, definition.name, _KEEP + how)
+
+
+def overwritten(creations: Sequence[Creation], resources: Sequence[Resource]) -> Iterator[str]:
+    """Warnings for definitions that lose to a different one with the same name."""
+    applied = {r.address: silent(r.spec["definition"]) for r in resources if r.kind in DEFINITIONS}
+    copied = {id(each.original) for each in creations}
+    winners: dict[str, Creation] = {}
+    losers: dict[str, Creation] = {}
+    for each in creations:
+        definition = each.definition
+        if _is_model(definition):
+            continue
+        address = f"{type(definition).__name__}/{definition.name}"
+        if address not in applied:
+            continue
+        if silent(to_data(definition)) == applied[address]:
+            winners.setdefault(address, each)
+        elif not each.is_internal and id(definition) not in copied:
+            losers.setdefault(address, each)
+    for address, loser in losers.items():
+        yield (
+            f"{loser.file}:{loser.line}: {address} is defined again "
+            f"{_where(winners.get(address), loser)}, and only that one is applied. "
+            "Remove or rename one of them."
+        )
+
+
+def _where(winner: Creation | None, loser: Creation) -> str:
+    if winner is None:
+        return "outside the project"
+    return (
+        f"in line {winner.line}" if winner.file == loser.file else f"in {winner.file}:{winner.line}"
+    )
+
+
+def unused_generators(file: Path, module: ModuleType) -> Iterator[str]:
+    """Warnings for generators that never ran, and so have created nothing to record."""
+    for name, value in vars(module).items():
+        if inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED:
+            yield (
+                f"{file}: {name} is a generator that never runs, so any definitions in it are not "
+                "applied. Wrap it in list()."
+            )
+
+
+def _is_model(value: Any) -> bool:
+    return not isinstance(value, _DEFINITIONS)

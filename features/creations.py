@@ -1,0 +1,72 @@
+"""Records the definitions that code creates, so that a project can be told of those it drops."""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from pathlib import Path
+from types import FrameType
+from typing import Any
+
+_FOLDER = Path(__file__).parent
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Creation:
+    """A definition, and the top-level line of the module that was running when it was created.
+
+    ``original`` is the definition of which it is a copy, and ``is_original_bound`` says whether a
+    variable of that module held the original. ``is_internal`` means that Tondo made it.
+    """
+
+    definition: Any
+    file: Path
+    line: int
+    original: Any
+    is_original_bound: bool
+    is_internal: bool
+
+
+_creations: ContextVar[list[Creation] | None] = ContextVar("creations", default=None)
+
+
+@contextmanager
+def recording(creations: list[Creation] | None) -> Iterator[None]:
+    """Appends every definition that is created in the block to the list; None records nothing."""
+    token = _creations.set(creations)
+    try:
+        yield
+    finally:
+        _creations.reset(token)
+
+
+def record(definition: Any) -> None:
+    """Adds a valid definition to the current recording, if any. Call it in ``__post_init__``."""
+    creations = _creations.get()
+    if creations is None:
+        return
+    frames = list(_stack(inspect.currentframe()))[3:]  # above __post_init__ and __init__
+    original = None
+    while frames[0].f_globals is vars(dataclasses):
+        frame = frames.pop(0)
+        original = frame.f_locals[frame.f_code.co_varnames[0]]  # the first argument of replace()
+    module = next((frame for frame in frames if frame.f_code.co_name == "<module>"), frames[-1])
+    creations.append(
+        Creation(
+            definition,
+            file=Path(module.f_globals.get("__file__") or ""),
+            line=module.f_lineno,
+            original=original,
+            is_original_bound=any(value is original for value in module.f_globals.values()),
+            is_internal=Path(frames[0].f_code.co_filename).is_relative_to(_FOLDER),
+        )
+    )
+
+
+def _stack(frame: FrameType | None) -> Iterator[FrameType]:
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
