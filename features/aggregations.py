@@ -12,6 +12,7 @@ from tondo.features.dtypes import DType, is_list
 from tondo.features.durations import plain
 from tondo.features.errors import DefinitionError
 from tondo.features.frozen import ByValue
+from tondo.features.language.attributes import SuggestsMethods, method_names
 from tondo.features.language.expressions import Expr, refused, uses_query_time, wrap
 from tondo.features.language.types import can_fail, infer, typed
 from tondo.features.naming import did_you_mean
@@ -27,12 +28,18 @@ _BY_NAME = (
     "aggregations do not support operators",
     "Name each of them in features={…}, then combine them in a third: ref('a') - ref('b').",
 )
+_METHOD_HINTS = {
+    "alias": "A feature is named by its key in features={…}.",
+    "filter": "Use where(), as in where(col('x') > 0).",
+    "rolling": "Use over(), as in over(days(7)).",
+    **dict.fromkeys(("group_by", "groupby"), "Use by(), as in by('origin')."),
+}
 REVERSIBLE = ("count", "sum", "mean")
 """From these a cancelled event is subtracted exactly. Others would need every event to be kept."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Aggregation(ByValue):
+class Aggregation(ByValue, SuggestsMethods):
     """How to aggregate the events of a key: kind, expression, window, filter and grouping.
 
     ``window`` is in µs; None means all history.
@@ -45,6 +52,11 @@ class Aggregation(ByValue):
     condition: Expr | None = None
     group: str | None = None
     quantiles: tuple[float, ...] = ()
+    _noun = "an aggregation"
+
+    def _hints(self) -> Mapping[str, str]:
+        derive = "Name the aggregation in features={{…}}, then add a feature ref('name').{}(…)."
+        return {name: derive.format(name) for name in method_names(Expr)} | _METHOD_HINTS
 
     def over(self, window: int | timedelta) -> Aggregation:
         """Aggregates only the events of the last ``window``, such as ``days(7)``."""

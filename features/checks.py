@@ -8,6 +8,8 @@ from typing import Any
 
 from tondo.features.durations import (
     CALENDAR,
+    DAY,
+    HOUR,
     MILLISECOND,
     SECOND,
     Duration,
@@ -66,8 +68,30 @@ def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND
     what = f"{name}={value}" if name else str(value)
     raise DefinitionError(
         f"{place}: {what} has no unit, and as microseconds it is only {duration(value)}",
-        f"Write seconds({value}), or use milliseconds(), minutes(), hours() or days().",
+        how_to_write(value),
     )
+
+
+def how_to_write(number: int) -> str:
+    """A hint with the durations that a bare number most likely stands for."""
+    readings = [
+        f"{_as_call(number * size)} if it is in {unit}"
+        for unit, size in (("milliseconds", MILLISECOND), ("seconds", SECOND))
+        if is_round_length(number * size)
+    ]
+    if readings:
+        return f"Write {', or '.join(readings)}."
+    return f"Write seconds({number}), or use milliseconds(), minutes(), hours() or days()."
+
+
+def is_round_length(length: int) -> bool:
+    """Whether µs are whole hours up to three days, or whole days up to two years, or years."""
+    limits = ((HOUR, 72), (DAY, 731), (365 * DAY, 30))
+    return any(length % unit == 0 and 0 < length <= most * unit for unit, most in limits)
+
+
+def _as_call(length: int) -> str:
+    return f"hours({length // HOUR})" if length % DAY else f"days({length // DAY})"
 
 
 def lacks_unit(number: int) -> bool:

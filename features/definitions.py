@@ -25,14 +25,15 @@ from tondo.features.checks import (
     set_fields,
     strings,
 )
+from tondo.features.creations import record
 from tondo.features.dtypes import DType, dtype_of
 from tondo.features.durations import from_timedelta, plain
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import check_lasting
 from tondo.features.frozen import ByValue, Computed, FrozenMap
 from tondo.features.language.derivation import check_size, evaluation_order, infer_in_order, located
-from tondo.features.language.expressions import Expr
-from tondo.features.language.units import Units, says_microseconds
+from tondo.features.language.expressions import Expr, refuse_incomplete
+from tondo.features.language.units import Quantity, Units, says_microseconds
 from tondo.features.naming import checked_column, checked_name, did_you_mean
 from tondo.features.sources import Entity, Source
 from tondo.features.windows import default_hop, hop_of
@@ -97,10 +98,11 @@ class FeatureView(Computed):
         if self.source.is_open:
             self.evaluation_order()
         else:
-            units = Units(self.source.view_columns)
+            units = source_units(self.source)
             features = units.convert_all(self.name, self.features, self.evaluation_order())
             set_fields(self, features=FrozenMap(features))
             self.dtypes()
+        record(self)
 
     def _check_feature(self, name: str, feature: Feature) -> None:
         if isinstance(feature, Aggregation):
@@ -212,12 +214,31 @@ class FeatureView(Computed):
         return test_view(self, rows, at, key)
 
 
+def source_units(source: Source) -> Units:
+    """The converter for expressions over a source's rows; joined features keep their units."""
+    joined = {
+        f"{one.role}__{name}": quantity
+        for one in source.joined_views
+        for name, quantity in feature_quantities(one.view).items()
+    }
+    return Units(source.view_columns, measured=joined)
+
+
+def feature_quantities(view: FeatureView) -> dict[str, Quantity]:
+    """What each feature of a view measures. Its source must have a schema."""
+    units = source_units(view.source)
+    units.convert_all(view.name, view.features, view.evaluation_order())
+    return units.features
+
+
 def _checked_features(place: str, features: Any) -> FrozenMap[Feature]:
     check_kind(f"view {place!r}", "features", features, Mapping)
     if not features:
         raise DefinitionError(f"view {place!r} has no features", "Add at least one.")
     for name, feature in features.items():
         checked_name("feature", name)
+        with located(f"{place}:{name}"):
+            refuse_incomplete(feature)
         if not isinstance(feature, (Aggregation, Expr)):
             raise DefinitionError(
                 f"{place}:{name} is a {type(feature).__name__}",
@@ -281,6 +302,7 @@ class RequestView(Computed):
         if not self.reads_other_views:
             schema = dict(self.request)
             infer_in_order(self.name, self.features, order, schema)
+        record(self)
 
     def _check_feature(self, name: str, feature: Feature) -> None:
         if isinstance(feature, Aggregation):
@@ -357,6 +379,7 @@ class FeatureService(ByValue):
         )
         check_choice(place, "clock", self.clock, ("wall", "replay"))
         check_choice(place, "on_stale", self.on_stale, ("default", "error"))
+        record(self)
 
 
 def _default(place: str, ref: str, value: Any) -> Any:

@@ -53,7 +53,9 @@ class Expect(ByValue):
             raise DefinitionError(
                 f"expect=: {self.most} is not a share", "Use 0 to 1, such as 0.01."
             )
-        if self.daily is not None and not 0 <= self.daily[0] <= self.daily[1]:
+        if self.daily is not None and (
+            len(self.daily) < 2 or not 0 <= self.daily[0] <= self.daily[1]
+        ):
             raise DefinitionError(
                 f"expect=: {self.daily} is not a range", "Write daily=(1_000, 50_000)."
             )
@@ -79,7 +81,7 @@ class Expect(ByValue):
         found: dict[int, str] = {}
         for name, condition in self.rows.items():
             read = {column: columns[column] for column in condition.names()}
-            count = len(next(iter(read.values())))
+            count = len(next(iter((read or columns).values())))
             times = pa.nulls(count, pa.timestamp("us", tz="UTC"))
             values = compile_columns(Units(types).convert(condition), types)(read, times).values
             for row in np.flatnonzero(_false(values)).tolist():

@@ -13,6 +13,7 @@ from tondo.features.definitions import (
     RequestView,
     ServiceMember,
     ViewRole,
+    feature_quantities,
 )
 from tondo.features.dtypes import DType
 from tondo.features.errors import BadInput, DefinitionError, NotFound
@@ -266,9 +267,8 @@ def _quantities(views: Iterable[ViewPlan]) -> dict[str, Quantity]:
     """What the features of these views measure, by ``role:feature``."""
     quantities: dict[str, Quantity] = {}
     for plan in views:
-        units = Units(plan.view.source.view_columns)
-        units.convert_all(plan.role, plan.view.features, plan.view.evaluation_order())
-        quantities |= {f"{plan.role}:{name}": units.features[name] for name in plan.features}
+        features = feature_quantities(plan.view)
+        quantities |= {f"{plan.role}:{name}": features[name] for name in plan.features}
     return quantities
 
 

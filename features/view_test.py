@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping, Sequence
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
@@ -15,7 +15,7 @@ import pyarrow as pa
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.boundary import boundary
 from tondo.features.dtypes import DType, dtype_of, element_of, to_arrow
-from tondo.features.durations import plain
+from tondo.features.durations import from_timedelta, plain
 from tondo.features.errors import BadInput, ValueStateError
 from tondo.features.facts import ALWAYS, ARRIVED, HELD_SINCE
 from tondo.features.frames.frame import is_table, read_row, read_rows
@@ -66,13 +66,15 @@ def test_request(view: RequestView, row: Any, at: Any) -> dict[str, Any]:
     for name in (*view.request, *sorted(reads)):
         if name not in row:
             raise BadInput(f"{view.name} reads {name!r}, which the row lacks", "Use None for null.")
+    row |= {name: from_timedelta(row[name]) for name in reads if isinstance(row[name], timedelta)}
     schema = dict(view.request)
     schema |= {f"@{name}": _dtype_of_value(row[name]) for name in reads}
     values = {n: _checked(n, row[n.removeprefix("@")], dtype) for n, dtype in schema.items()}
     q = _moment(at)
     wrong: set[str] = set()
     units = Units(
-        view.request, {name: quantity_of_test_value(name, schema[f"@{name}"]) for name in reads}
+        view.request,
+        {name: quantity_of_test_value(name, row[name], schema[f"@{name}"]) for name in reads},
     )
     features = units.convert_all(view.name, view.features, view.evaluation_order())
     for name in view.evaluation_order():

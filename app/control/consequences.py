@@ -10,8 +10,13 @@ from tondo.app.control.dependents import needs_of
 from tondo.app.control.resources import Resource
 from tondo.features.definitions import Entity, FeatureView, Source
 from tondo.features.durations import duration
+from tondo.features.expecting import Expect
+from tondo.features.frozen import structure
 from tondo.features.library import Library
 from tondo.features.windows import hop_of
+
+_READING = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
+_ALL_TIMES = "1900-01-01T00:00Z/2200-01-01T00:00Z"
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,10 +66,25 @@ class Consequences:
         definition, effects = resource.definition, list(self.of_new(resource))
         if isinstance(definition, Source | Entity):
             # If this changes a view's meaning, the view has a change of its own in the plan.
-            return tuple(f"view {name} reads it" for name in self._reached(resource, "FeatureView"))
+            views = (f"view {name} reads it" for name in self._reached(resource, "FeatureView"))
+            return (*views, *self._stored_rows(before.definition, definition))
         if resource.kind in ("FeatureView", "RequestView"):
             effects += [f"service {n} serves it" for n in self._reached(resource, "FeatureService")]
         return (*effects, *self._learned(before, resource))
+
+    def _stored_rows(self, old: object, new: object) -> Iterator[str]:
+        """Rows are converted and checked when they are loaded, so later options miss them."""
+        if not isinstance(old, Source) or not isinstance(new, Source) or new.at is not None:
+            return
+        before, after = _load_options(old), _load_options(new)
+        changed = ", ".join(f"{name}=" for name in after if before[name] != after[name])
+        size = self.sizes.get(new.table)
+        if changed and size is not None and (size.rows or "expect=" in changed):
+            yield (
+                f"the change of {changed} only affects new loads: the rows stored in {new.table} "
+                f"({size.rows:,}) keep the old reading"
+            )
+            yield _how_to_reload(new)
 
     def warnings(self, touched: Collection[str]) -> Iterator[str]:
         """Deprecated views that are still read, if the view or a reader is in ``touched``."""
@@ -124,6 +144,23 @@ class Consequences:
             reached |= new
             waiting += new
         return reached
+
+
+def _load_options(source: Source) -> dict[str, object]:
+    """What decides which rows of a file are stored, and with which values."""
+    options = {name: getattr(source, name) for name in _READING}
+    expect = source.expect
+    rules = {structure(r) for r in expect.rows.values()} if isinstance(expect, Expect) else set()
+    return options | {"expect": set() if source.keeps_unexpected else rules}
+
+
+def _how_to_reload(source: Source) -> str:
+    command = f"tondo features ingest {source.name} FILES"
+    if source.has_facts:
+        return f"to correct them from now on, run {command} --again"
+    if source.stream is not None:  # no file has the rows that came through the stream
+        return f"to replace those of a range, run {command} --replace FROM/UNTIL"
+    return f"to replace them all, pass all their files to {command} --replace {_ALL_TIMES}"
 
 
 def _ranges(view: FeatureView) -> Iterator[str]:

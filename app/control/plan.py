@@ -13,6 +13,7 @@ from tondo.app.control.consequences import Consequences, TableSize
 from tondo.app.control.default_slo import with_default_slo
 from tondo.app.control.definitions import library_of
 from tondo.app.control.dependents import dependents_of, needs_of
+from tondo.app.control.feature_warnings import feature_warnings
 from tondo.app.control.limits import check_limits, check_tiers, over
 from tondo.app.control.namespaces import STREAM, TABLE, names_of
 from tondo.app.control.own_monitors import is_own
@@ -133,6 +134,7 @@ def plan(
         *unstaged(after, new),
         *_unserved(after, new, hidden),
         *units.warnings(hidden),
+        *feature_warnings(new.values()),
         *over(visible),
         *_shared_storage(written, [each for each in after if each.address not in hidden]),
     )

@@ -8,8 +8,15 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.app.control.resources import Resource
-from tondo.features.checks import lacks_unit
-from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source, ViewRole
+from tondo.features.checks import how_to_write, is_round_length, lacks_unit
+from tondo.features.definitions import (
+    FeatureService,
+    FeatureView,
+    RequestView,
+    Source,
+    ViewRole,
+    source_units,
+)
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND, duration, is_multiple
 from tondo.features.errors import DefinitionError
 from tondo.features.expecting import Expect
@@ -70,6 +77,11 @@ class UnitCheck:
                         f"{address}: {name} is only {duration(length)}, because a bare number "
                         "means microseconds. Write it with seconds(), hours() or days()."
                     )
+                elif _is_round_in_another_unit(length):
+                    yield (
+                        f"{address}: {name} is only {duration(length)}. Was it written as "
+                        f"{length}? A bare number means microseconds. {how_to_write(length)}"
+                    )
 
     def expression_warnings(
         self, address: str, expressions: Mapping[str, Expr], columns: Mapping[str, str]
@@ -77,7 +89,11 @@ class UnitCheck:
         """The warnings about expressions of a model, over ``columns`` and the planned features."""
         with suppress(DefinitionError):  # training reports expressions that are invalid
             reads = {read for expr in expressions.values() for read in read_features(expr)}
-            units = Units(columns, self._new.quantities(reads))
+            names = {name for expr in expressions.values() for name in expr.names()}
+            outputs = {name.replace("__", ":", 1): name for name in names - {*columns}}
+            measured = {outputs[ref]: q for ref, q in self._new.quantities(outputs).items()}
+            columns = {**dict.fromkeys(measured, ""), **columns}
+            units = Units(columns, self._new.quantities(reads), measured)
             units.convert_all(address, expressions, ())
             for name, findings in units.findings.items():
                 yield from _feature_warnings(f"{address}: {name}", Findings(), findings)
@@ -93,6 +109,11 @@ class UnitCheck:
                     f"{address}: the default of {ref} looks like {duration(round(value))} in "
                     "microseconds. Write it in the feature's unit. A difference of times is in "
                     "seconds: days(7) / seconds(1)."
+                )
+            elif unit == 1 and value > 1 and value % SECOND:
+                yield (
+                    f"{address}: the default of {ref} is {value:,}, but the feature is in "
+                    "microseconds. Write it as a duration, such as days(7)."
                 )
 
 
@@ -134,7 +155,16 @@ def _looks_like_micros(number: float) -> bool:
     return is_multiple(size, SECOND) and size < 1e16 and not is_never and not is_whole_days
 
 
+def _is_round_in_another_unit(length: int) -> bool:
+    """Whether nobody would choose these µs, but they are whole hours or days as ms or seconds."""
+    step = 15 * SECOND if length < 30 * MINUTE else 5 * MINUTE
+    return length % step != 0 and any(is_round_length(length * n) for n in (MILLISECOND, SECOND))
+
+
 def _lengths(definition: Any) -> Iterator[tuple[str, int]]:
+    expect = getattr(definition, "expect", None)
+    if isinstance(expect, Expect) and expect.fresh:
+        yield "fresh", int(expect.fresh)
     for name in _LENGTHS:
         if length := getattr(definition, name, None):
             yield name, int(length)
@@ -190,7 +220,7 @@ class _Definitions:
 
     def _inputs(self, view: _View, path: tuple[str, ...]) -> Units:
         if isinstance(view, FeatureView):
-            return Units(_columns(view))
+            return _source_units(view.source)
         reads = {read for expr in view.features.values() for read in read_features(expr)}
         return Units(view.request, self.quantities(reads, (*path, view.name)))
 
@@ -211,9 +241,8 @@ class _Definitions:
         return quantities
 
 
-def _columns(view: FeatureView) -> Mapping[str, str]:
+def _source_units(source: Source) -> Units:
     """Without a schema, only the source's own time columns are known to be times."""
-    source = view.source
     if source.is_open:
-        return dict.fromkeys((source.event_time, source.available_at), "time")
-    return source.view_columns
+        return Units(dict.fromkeys((source.event_time, source.available_at), "time"))
+    return source_units(source)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, NoReturn, overload
@@ -19,6 +19,7 @@ from tondo.features.durations import (
     plain,
 )
 from tondo.features.errors import BadInput, DefinitionError
+from tondo.features.language.attributes import SuggestsMethods
 from tondo.features.language.zones import check_zone
 
 Scalar = bool | int | float | str | None
@@ -31,6 +32,22 @@ SYMBOLS = {
     "gt": ">", "ge": ">=", "lt": "<", "le": "<=", "eq": "==", "ne": "!=", "and": "&", "or": "|",
 }  # fmt: skip
 """The symbols of the binary operations."""
+
+_AGGREGATIONS = ("count", "sum", "mean", "min", "max", "first", "last", "stddev", "variance")
+_METHOD_HINTS = {
+    **{name: f"It is a function: write {name}(col('x'))." for name in _AGGREGATIONS},
+    **dict.fromkeys(
+        ("over", "where", "by"), "Aggregate first, as in sum(col('x')).over(days(7)).where(…)."
+    ),
+    **dict.fromkeys(("str", "dt"), "Call the method directly, as in col('x').lower() or .hour()."),
+    **dict.fromkeys(("when", "then", "otherwise"), "Write when(…).then(…).otherwise(…)."),
+    "alias": "A feature is named by its key in features={…}.",
+    "astype": "Use cast(), as in cast(float).",
+    "between": "Write (col('x') >= low) & (col('x') <= high).",
+    "round": "Use floor() or ceil(). For one decimal, write (col('x') * 10 + 0.5).floor() / 10.",
+    "total_seconds": "A difference of times is in seconds already. Divide others by seconds(1).",
+}
+_INCOMPLETE = "when() is incomplete", "Write when(…).then(…).otherwise(…)."
 
 
 def refused(what: str, hint: str) -> Callable[..., NoReturn]:
@@ -55,11 +72,15 @@ def _reflected(op: str) -> Callable[[Expr, Any], Expr]:
     return lambda self, other: _call(op, other, self)
 
 
-class Expr:
+class Expr(SuggestsMethods):
     """A node of the feature language. Creating one computes nothing."""
 
     __slots__ = ()
     __array_ufunc__ = None  # so that NumPy scalars leave operations to the expression
+    _noun = "an expression"
+
+    def _hints(self) -> Mapping[str, str]:
+        return _METHOD_HINTS
 
     __add__, __radd__ = _operator("add"), _reflected("add")
     __sub__, __rsub__ = _operator("sub"), _reflected("sub")
@@ -121,6 +142,9 @@ class Expr:
             arguments = ", ".join(map(repr, (values, *more)))
             raise DefinitionError(f"is_in({arguments}) needs a list", "Write is_in(['a', 'b']).")
         constants = [lit(value) for value in values]
+        if isinstance(values, Set) and any(each.dtype in ("str", "time") for each in constants):
+            # Their order differs in each process, and the fingerprint would change with it.
+            constants.sort(key=lambda constant: str(constant.value))
         if not constants or any(constant.value is None for constant in constants):
             raise DefinitionError(
                 "is_in() needs constants that are not null", "Use is_null() to test for null."
@@ -342,8 +366,7 @@ def lit(value: Any) -> Lit:
         constant = Lit(value, dtype_of(type(value)))
         object.__setattr__(constant, "is_new", True)
         return constant
-    if isinstance(value, (When, Then)):
-        raise DefinitionError("when() is incomplete", "Write when(…).then(…).otherwise(…).")
+    refuse_incomplete(value)
     raise DefinitionError(
         f"{value!r} cannot be a constant of the feature language",
         "Use a bool, int (64 bits), float, str, datetime (with a time zone), duration or None.",
@@ -414,27 +437,55 @@ def cosine(a: Any, b: Any) -> Expr:
     return _call("cosine", a, b)
 
 
+class _Builder(SuggestsMethods):
+    """A ``when`` that cannot be used until it has its ``otherwise``."""
+
+    __slots__ = ()
+    _noun = "an incomplete when()"
+
+    def _hints(self) -> Mapping[str, str]:
+        return dict.fromkeys((*dir(Expr), "when", "then", "otherwise"), _INCOMPLETE[1])
+
+    __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = refused(*_INCOMPLETE)
+    __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = refused(*_INCOMPLETE)
+    __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = refused(*_INCOMPLETE)
+    __bool__ = refused(*_INCOMPLETE)
+
+
+def refuse_incomplete(value: Any) -> None:
+    """Raises DefinitionError for a ``when`` without its ``otherwise``."""
+    if isinstance(value, _Builder):
+        raise DefinitionError(*_INCOMPLETE)
+
+
 @dataclass(frozen=True, slots=True, eq=False)
-class When:
+class When(_Builder):
     """The result of ``when(…)``: a condition, still without values."""
 
     condition: Expr
+    previous: Then | None = None
 
     def then(self, value: Any) -> Then:
         """The value where the condition is true."""
-        return Then(self.condition, wrap(value))
+        return Then(self.condition, wrap(value), self.previous)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Then:
+class Then(_Builder):
     """The result of ``when(…).then(…)``: a condition, still without its other value."""
 
     condition: Expr
     value: Expr
+    previous: Then | None = None
+
+    def when(self, condition: Expr) -> When:
+        """Another case, for where no earlier condition is true."""
+        return When(wrap(condition), self)
 
     def otherwise(self, value: Any) -> Expr:
-        """The value where the condition is false or null."""
-        return Call("if", (self.condition, self.value, wrap(value)))
+        """The value where every condition is false or null."""
+        choice = Call("if", (self.condition, self.value, wrap(value)))
+        return choice if self.previous is None else self.previous.otherwise(choice)
 
 
 @overload

@@ -210,10 +210,19 @@ def _length(expr: Call, args: tuple[Typed, ...]) -> Typed:
 def _cast(expr: Call, args: tuple[Typed, ...]) -> Typed:
     source, target = args[0].dtype, str(expr.params[0])
     if source != target and source != NULL and (source, target) not in CASTS:
-        raise _refuse("cast", (source,), f"a type that can be converted to {target}")
+        raise DefinitionError(f"{source} cannot be cast to {target}", _how_to_cast(source, target))
     if isinstance(args[0].node, Lit) and source not in (target, NULL):
         _try_constant(args[0].node, source, target)
     return convert(args[0], target)
+
+
+def _how_to_cast(source: DType, target: DType) -> str:
+    if (source, target) == ("time", "float"):
+        return "For seconds since 1970, write .cast(int) / 1e6. Or subtract two times."
+    if (source, target) == ("float", "time"):
+        return "For seconds since 1970, write (col('x') * 1e6).floor().cast(int).cast(datetime)."
+    targets = sorted(to for of, to in CASTS if of == source)
+    return f"It can be cast to {', '.join(targets)}." if targets else "Cast single values."
 
 
 def _try_constant(constant: Lit, source: DType, target: DType) -> None:

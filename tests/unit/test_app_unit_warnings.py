@@ -133,3 +133,62 @@ def test_a_duration_as_a_default_is_reported() -> None:
     service = f.FeatureService("s", [defined], defaults=defaults)
     warnings = unit_warnings([], resources(defined, service))
     assert sorted(warning.split()[4] for warning in warnings) == ["v:late", "v:n"]
+
+
+@pytest.mark.parametrize("count", [5, 7 * 5, 10, 30, 50, 90, 100, 180, 365, 730])
+def test_days_in_milliseconds_are_reported(count: int) -> None:
+    """As a window and as a ttl, with the duration that was meant."""
+    number = count * 86_400_000
+    for each in (view(x=f.count().over(number)), replace(view(), ttl=number)):
+        (warning,) = unit_warnings([], resources(each))
+        assert f"days({count}) if it is in milliseconds" in warning
+
+
+def test_usual_short_windows_are_not_reported() -> None:
+    """Although some of them are whole hours or days in another unit."""
+    lengths = [*map(f.seconds, (1, 5, 10, 45, 90)), *map(f.minutes, (1, 3, 9, 18, 45, 90, 180))]
+    windows = {f"w{n}": f.count().over(length) for n, length in enumerate(lengths)}
+    assert not unit_warnings([], resources(view(**windows)))
+
+
+TERM, TERM_FEATURE = f.ref("term"), f.last(f.col("n") * f.days(1))
+
+
+@pytest.mark.parametrize(
+    "feature",
+    [TERM / 86_400, TERM // 7, TERM * (1 / 3_600), TERM > 604_800, TERM + 60, TERM.clip(0, 30)],
+)
+def test_a_duration_next_to_a_plain_number_is_reported(feature: Any) -> None:
+    """The warning names the unit."""
+    (warning,) = unit_warnings([], resources(view(term=TERM_FEATURE, x=feature)))
+    assert "'term', which is in microseconds" in warning
+
+
+def test_a_duration_is_followed_to_other_definitions() -> None:
+    """To joined rows, request views, defaults and the columns of models."""
+    first = view(term=TERM_FEATURE)
+    source = replace(SOURCE, name="e", joins=[first])
+    second = replace(first, name="w", source=source, features={"x": f.last(f.col("v__term") > 7)})
+    request = f.RequestView("r", {}, {"x": f.ref("v:term") > 7})
+    service = f.FeatureService("s", [first], defaults={"v:term": 86_400})
+    check = UnitCheck([], resources(first, second, request, service))
+    warnings = [*check.warnings(), *check.expression_warnings("m", {"x": f.col("v__term") > 7}, {})]
+    assert ["is in microseconds" in each for each in warnings] == [True] * 4
+
+
+def test_right_uses_of_a_duration_are_not_reported() -> None:
+    """Durations, zero, conversions, multiples, and moving a time."""
+    uses = [TERM / f.days(1), TERM > 0, TERM / 1e6, TERM * 0.5, TERM * 2, f.ref("last") + TERM]
+    uses += [int(f.days(7)) < TERM, TERM.fill_null(-1), TERM > IDLE]
+    features = {f"x{n}": each for n, each in enumerate(uses)}
+    assert not unit_warnings([], resources(view(term=TERM_FEATURE, **features)))
+
+
+@pytest.mark.parametrize(
+    ("feature", "hint"),
+    [(f.count(f.col("n") > 5), "count().where"), (f.last(f.col("n") == float("nan")), "is_null")],
+)
+def test_a_feature_that_is_easily_misread_is_reported(feature: Any, hint: str) -> None:
+    """It is valid, so the plan only warns."""
+    (warning,) = plan([], resources(view(x=feature))).warnings
+    assert hint in warning

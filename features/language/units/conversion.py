@@ -27,7 +27,7 @@ from tondo.features.language.units.quantities import (
     says_microseconds,
 )
 from tondo.features.language.units.sums import add_to_time, in_one_unit, is_rate_constant
-from tondo.features.language.units.terms import Term, with_args
+from tondo.features.language.units.terms import Term, number_in, with_args
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
 
@@ -35,7 +35,9 @@ _ORDERINGS = frozenset({"lt", "le", "gt", "ge"})
 _COMPARISONS = _ORDERINGS | {"eq", "ne", "is_in"}
 _SAME_UNIT = frozenset({"add", "sub", "mod", "clip", "fill_null"})
 _UNIT_OF_ARGUMENT = frozenset({"abs", "neg", "floor", "ceil", "cast"})
-_UNIT_OF_EVENTS = frozenset({"sum", "mean", "min", "max", "first", "last", "stddev"})
+_UNIT_OF_EVENTS = frozenset(
+    {"sum", "mean", "min", "max", "first", "last", "stddev", "top_k", "approx_quantiles"}
+)
 
 
 class Units:
@@ -109,6 +111,10 @@ class Units:
 
     def _convert_args(self, call: Call, terms: list[Term]) -> tuple[list[Term], Quantity]:
         """The arguments of a call in matching units, and what its result measures."""
+        if call.op == "dot":
+            return terms, _quantity_of_dot(*terms)
+        if call.op in _SAME_UNIT | _COMPARISONS | {"if"} and not _is_rounding(call):
+            self._current.check_plain_numbers(terms)
         if call.op == "if":
             branches, quantity = in_one_unit(terms[1:], self._current)
             return [terms[0], *branches], quantity
@@ -152,12 +158,31 @@ class Units:
         return self._measured.get(expr.name, by_name)
 
 
+def _is_rounding(call: Call) -> bool:
+    """Whether it adds the half that rounds a length before it moves a time."""
+    return call.op == "add" and number_in(call.args[1]) == 0.5
+
+
+def _quantity_of_dot(a: Term, b: Term) -> Quantity:
+    """A weighted sum of lengths has their unit."""
+    timed = [term.quantity for term in (a, b) if term.quantity.has_unit]
+    if Kind.PENDING in (a.kind, b.kind):
+        return PENDING
+    if len(timed) == 2 and timed[0] == timed[1]:
+        return power_of(timed[0], 2)
+    return timed[0] if len(timed) == 1 else UNKNOWN
+
+
 def _quantity_of_result(call: Call, argument: Quantity) -> Quantity:
     """What the result of any other operation measures."""
+    if call.op == "cast" and call.params[0] == "bool" and argument.has_unit:
+        return COUNT
     if call.op == "cast" and call.params[0] == "time":
         return TIME
     if call.op == "cast" and argument.kind is Kind.TIME:
         return MICROSECONDS if call.params[0] == "int" else UNKNOWN
+    if call.op == "sqrt" and argument.kind is Kind.PENDING:
+        return PENDING
     if call.op == "sqrt":
         return power_of(argument, 0.5)
     if call.op in _UNIT_OF_ARGUMENT:

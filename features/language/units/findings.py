@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from tondo.features.durations import DAY, MILLISECOND, MINUTE, SECOND, duration, is_multiple
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Expr, Lit
+from tondo.features.language.units.quantities import Kind, says_microseconds
 from tondo.features.language.units.terms import Term, number_in
 
 RATE_HINT = (
@@ -47,6 +48,41 @@ class Findings:
             f"combines a duration with {_other_operand(terms)} whose unit is not clear. Its values "
             f"are wrong unless that is in microseconds. {_UNIT_HINT}"
         )
+
+    def check_plain_numbers(self, terms: Sequence[Term]) -> None:
+        """Warns if a duration is compared with, added to or replaced by a plain number."""
+        lengths = [term for term in terms if _is_unlabelled_duration(term)]
+        if not lengths or any(
+            term.quantity.unit > 1 or term.kind is Kind.PENDING for term in terms
+        ):
+            return
+        for number in (number_in(term.expr) for term in terms):
+            # 0 has no unit, -1 stands for "none", and int(days(7)) is in microseconds.
+            if number and number != -1 and math.isfinite(number) and number % SECOND:
+                self.warn(
+                    f"combines {_duration_name(lengths[0])}, which is in microseconds, with the "
+                    f"plain number {number:,}. Write that as a duration, such as days(7)."
+                )
+
+    def check_divisor(self, length: Term, divisor: float) -> None:
+        """Warns if a duration is divided by a number that does not convert microseconds."""
+        if _is_unlabelled_duration(length) and abs(divisor) != 1:
+            self.warn(
+                f"divides {_duration_name(length)}, which is in microseconds, by the plain number "
+                f"{divisor:,.12g}. For a number of days, divide by days(1). For a part of the "
+                "duration, multiply, as in * 0.5."
+            )
+
+
+def _is_unlabelled_duration(term: Term) -> bool:
+    """Whether it is a duration in µs, and no name says so."""
+    is_duration = term.kind is Kind.LENGTH and term.quantity.is_duration and term.quantity.unit == 1
+    return is_duration and not any(map(says_microseconds, term.expr.names()))
+
+
+def _duration_name(term: Term) -> str:
+    names = term.expr.names()
+    return f"a duration from {names[0].removeprefix('@')!r}" if names else "a duration"
 
 
 def unit_mismatch(terms: Sequence[Term]) -> DefinitionError:

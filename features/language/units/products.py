@@ -122,7 +122,12 @@ class Products:
             self.findings.add_constants([b.expr])
         timed = a.quantity if a.quantity.has_unit else power_of(b.quantity, sign)
         self._add_constant_factors(call, timed)
-        return Term(product, _quantity_of_pair(a, b, sign))
+        quantity = _quantity_of_pair(a, b, sign)
+        if (number := number_in(b.expr)) and quantity == a.quantity:
+            divisor = float(number) ** -sign
+            if sign < 0 or is_multiple(divisor, 60):
+                self.findings.check_divisor(a, divisor)
+        return Term(product, quantity)
 
     def _undo_conversion(self, ratio: Term) -> Term:
         """The ratio as written. Raises DefinitionError if it is a feature, which is converted."""

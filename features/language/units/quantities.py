@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, auto
 
 from tondo.features.dtypes import DType
-from tondo.features.durations import HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
+from tondo.features.durations import HOUR, MILLISECOND, MINUTE, SECOND, is_duration, is_multiple
 
 
 class Kind(Enum):
@@ -63,10 +63,12 @@ def says_microseconds(name: str) -> bool:
     return name.lower().endswith(("_us", "_usec", "_micros", "_microseconds"))
 
 
-def quantity_of_test_value(name: str, dtype: DType) -> Quantity:
+def quantity_of_test_value(name: str, value: object, dtype: DType) -> Quantity:
     """What a feature measures of which only a test value is known: a number is in seconds."""
     if dtype == "time":
         return TIME
+    if is_duration(value):
+        return Quantity(Kind.LENGTH, 1, is_duration=True)
     return MICROSECONDS if says_microseconds(name) else SECONDS
 
 

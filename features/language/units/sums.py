@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from tondo.features.durations import MILLISECOND, SECOND
+from tondo.features.durations import CALENDAR, MILLISECOND, SECOND
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Call, DurationLit, Expr, Lit
 from tondo.features.language.units.findings import RATE_HINT, Findings, unit_mismatch
@@ -96,6 +96,12 @@ def add_to_time(call: Call, a: Term, b: Term) -> Term:
         return Term(unchanged, TIME)  # type checking refuses it
     if other.quantity.unit not in (1, SECOND):
         raise unit_mismatch([other])
+    length = other.expr.value if isinstance(other.expr, DurationLit) else None
+    if isinstance(length, int | float) and abs(length * other.quantity.unit) > CALENDAR:
+        raise DefinitionError(
+            "a time is moved beyond the years 1 to 9999",
+            "Use a shorter duration. days() takes a number of days, as in days(7).",
+        )
     moved = Call(call.op, (time.expr.cast(int), _whole_microseconds(other)))
     return Term(moved.cast("time"), TIME)
 

@@ -1,0 +1,39 @@
+"""The error for a method that an expression, an aggregation or a ``when`` builder does not have."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import fields, is_dataclass
+from typing import TYPE_CHECKING, ClassVar
+
+from tondo.features.errors import DefinitionError
+from tondo.features.naming import did_you_mean
+
+
+class UnknownAttribute(DefinitionError, AttributeError):
+    """A definition uses a method that does not exist; ``hasattr`` still works as usual."""
+
+
+class SuggestsMethods:
+    """Base of the language's objects: a wrong attribute raises UnknownAttribute with a hint."""
+
+    __slots__ = ()
+    _noun: ClassVar[str]
+
+    def _hints(self) -> Mapping[str, str]:
+        """Hints for names that users know from elsewhere, where a similar name would not help."""
+        return {}
+
+    if not TYPE_CHECKING:  # type checkers would accept every attribute
+
+        def __getattr__(self, name):
+            if name.startswith("_"):  # copy, pickle and NumPy probe for such names
+                raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
+            hint = self._hints().get(name) or did_you_mean(name, method_names(self), "methods")
+            raise UnknownAttribute(f"{self._noun} has no method {name!r}", hint)
+
+
+def method_names(value: object) -> list[str]:
+    """The public methods of an object or class."""
+    data = {each.name for each in fields(value)} if is_dataclass(value) else set()
+    return [name for name in dir(value) if not name.startswith("_") and name not in data]
