@@ -86,6 +86,7 @@ class Aggregation(ByValue, SuggestsMethods):
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = refused(*_BY_NAME)
     __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = refused(*_BY_NAME)
     __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = refused(*_BY_NAME)
+    __abs__ = __pow__ = __round__ = refused(*_BY_NAME)
 
     def expressions(self) -> tuple[Expr, ...]:
         """The expressions to evaluate for every event."""

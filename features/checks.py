@@ -11,6 +11,7 @@ from tondo.features.durations import (
     DAY,
     HOUR,
     MILLISECOND,
+    MINUTE,
     SECOND,
     Duration,
     ScaledDuration,
@@ -72,19 +73,28 @@ def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND
     )
 
 
-def how_to_write(number: int) -> str:
-    """A hint with the durations that a bare number most likely stands for."""
+def how_to_write(number: int, *, as_text: bool = False) -> str:
+    """A hint with the durations that a bare number most likely stands for: days(7), or 7d."""
+    show = duration if as_text else _as_call
     readings = [
-        f"{_as_call(number * size)} if it is in {unit}"
+        f"{show(number * size)} if it is in {unit}"
         for unit, size in (("milliseconds", MILLISECOND), ("seconds", SECOND))
-        if is_round_length(number * size)
+        if _is_round_length(number * size)
     ]
     if readings:
         return f"Write {', or '.join(readings)}."
+    if as_text:
+        return f"Write {number}s, or use ms, min, h or d."
     return f"Write seconds({number}), or use milliseconds(), minutes(), hours() or days()."
 
 
-def is_round_length(length: int) -> bool:
+def is_round_in_another_unit(length: int) -> bool:
+    """Whether nobody would choose these µs, but they are whole hours or days as ms or seconds."""
+    step = 15 * SECOND if length < 30 * MINUTE else 5 * MINUTE
+    return length % step != 0 and any(_is_round_length(length * n) for n in (MILLISECOND, SECOND))
+
+
+def _is_round_length(length: int) -> bool:
     """Whether µs are whole hours up to three days, or whole days up to two years, or years."""
     limits = ((HOUR, 72), (DAY, 731), (365 * DAY, 30))
     return any(length % unit == 0 and 0 < length <= most * unit for unit, most in limits)

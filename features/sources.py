@@ -210,6 +210,8 @@ class Source(ByValue):
 
     def _set_stream(self) -> None:
         """A topic of others is copied to a stream with the name of the source."""
+        if self.stream is not None:
+            check_kind(f"source {self.name!r}", "stream", self.stream, str)
         if self.stream is not None and self.stream.startswith(SCHEME):
             set_fields(self, topic=self.stream, stream=self.name)
         if self.topic is not None:

@@ -3,16 +3,33 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
-from tondo.features.checks import lacks_unit
+from tondo.features.checks import how_to_write, is_round_in_another_unit, lacks_unit
 from tondo.features.durations import MILLISECOND, is_duration
 
 _DURATION = re.compile(r"[0-9]+(µs|ms|s|min|h|d)")
 _TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
+
+
+def doubtful_numbers(
+    spec: Any, readable: Any, path: tuple[str | int, ...] = ()
+) -> Iterator[tuple[tuple[str | int, ...], str]]:
+    """The paths of accepted durations that look like days in milliseconds, with a warning each."""
+    if isinstance(spec, Mapping) and isinstance(readable, Mapping):
+        for name, value in spec.items():
+            yield from doubtful_numbers(value, readable.get(name), (*path, name))
+    elif isinstance(spec, list) and isinstance(readable, list):
+        for index, (value, text) in enumerate(zip(spec, readable, strict=False)):
+            yield from doubtful_numbers(value, text, (*path, index))
+    elif (
+        type(spec) is int and _DURATION.fullmatch(str(readable)) and is_round_in_another_unit(spec)
+    ):
+        hint = how_to_write(spec, as_text=True)
+        yield path, f"is only {readable}, because a bare number means microseconds. {hint}"
 
 
 def check_bare_numbers(place: str, given: Any, readable: Any) -> None:
@@ -31,7 +48,7 @@ def check_bare_numbers(place: str, given: Any, readable: Any) -> None:
         if _DURATION.fullmatch(readable) and (0 < number < MILLISECOND or lacks_unit(number)):
             raise BadInput(
                 f"{place}: {number} has no unit, and as microseconds it is only {readable}",
-                f"Write {number}s, or use ms, min, h or d.",
+                how_to_write(number, as_text=True),
             )
         if _TIME.fullmatch(readable):
             check_microseconds(number)

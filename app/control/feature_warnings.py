@@ -3,24 +3,56 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterable, Iterator
 
 from tondo.app.control.resources import Resource
 from tondo.features.aggregations import Aggregation
-from tondo.features.definitions import Feature, FeatureView, RequestView
+from tondo.features.definitions import Feature, FeatureView, RequestView, Source
+from tondo.features.durations import duration
+from tondo.features.expecting import Expect
 from tondo.features.language.expressions import Call, Expr, Lit, walk
 
 _COMPARISONS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
 _CONDITIONS = _COMPARISONS | {"and", "or", "not", "is_null", "contains", "starts_with", "ends_with"}
+_CALENDAR = {
+    "weekday": range(7),
+    "month": range(1, 13),
+    "day": range(1, 32),
+    "hour": range(24),
+    "minute": range(60),
+    "second": range(60),
+}
+_PATTERN = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$")
+_FORMATTED = re.compile(r"(Col|Ref)\(name=")
 
 
 def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
-    """The warnings about the features of the views among the resources."""
+    """The warnings about the views and sources among the resources."""
     for resource in resources:
-        view = resource.definition
-        if isinstance(view, FeatureView | RequestView):
-            for name, feature in view.features.items():
+        definition = resource.definition
+        if isinstance(definition, FeatureView | RequestView):
+            for name, feature in definition.features.items():
                 yield from (f"{resource.address}: {name} {text}" for text in _problems(feature))
+        yield from (f"{resource.address}: {text}" for text in _option_problems(definition))
+
+
+def _option_problems(definition: object) -> Iterator[str]:
+    if isinstance(definition, FeatureView) and (ttl := definition.ttl) is not None:
+        windows = [each.window or 0 for each in definition.aggregations.values()]
+        if windows and all(windows) and ttl < max(windows):
+            yield (
+                f"ttl={duration(ttl)} has no effect: it only limits features without a window. "
+                "Shorten the windows, or remove it."
+            )
+    if isinstance(definition, Source) and isinstance(expect := definition.expect, Expect):
+        if expect.keep and expect.keep != 1:
+            yield (
+                f"Expect(keep={expect.keep!r}) is read as True, so rows that break a rule still "
+                "count. Write True or False."
+            )
+        for name, rule in expect.rows.items():
+            yield from (f"the rule {name!r} {text}" for text in _problems(rule))
 
 
 def _problems(feature: Feature) -> Iterator[str]:
@@ -37,15 +69,34 @@ def _problems(feature: Feature) -> Iterator[str]:
         expressions = feature.expressions()
     else:
         expressions = (feature,)
-    if any(_compares_with_nan(node) for expr in expressions for node in walk(expr)):
+    nodes = (node for expr in expressions for node in walk(expr))
+    yield from dict.fromkeys(text for node in nodes for text in _node_problems(node))
+
+
+def _node_problems(node: Expr) -> Iterator[str]:
+    if isinstance(node, Lit) and isinstance(node.value, str) and _FORMATTED.search(node.value):
+        yield (
+            f"has the constant text {node.value!r}: str() and f-strings do not read a column. "
+            "Write col('a') + '_' + col('b').cast(str)."
+        )
+    if not isinstance(node, Call):
+        return
+    if node.op in ("contains", "starts_with", "ends_with") and _PATTERN.search(str(node.params[0])):
+        yield (
+            f"looks for the exact text {node.params[0]!r}: {node.op}() takes no pattern. For "
+            "alternatives, combine several conditions with |."
+        )
+    constants = [arg.value for arg in node.args if isinstance(arg, Lit)]
+    if node.op in _COMPARISONS and any(isinstance(c, float) and math.isnan(c) for c in constants):
         yield (
             "compares with NaN, which equals nothing. Use is_null() for missing values, and "
             "x != x for NaN."
         )
-
-
-def _compares_with_nan(node: Expr) -> bool:
-    args = node.args if isinstance(node, Call) and node.op in _COMPARISONS else ()
-    return any(
-        isinstance(a, Lit) and isinstance(a.value, float) and math.isnan(a.value) for a in args
-    )
+    part = node.args[0]
+    if node.op in ("eq", "ne", "is_in") and isinstance(part, Call) and part.op in _CALENDAR:
+        values = _CALENDAR[part.op]
+        for constant in (each for each in constants if each not in values):
+            yield (
+                f"compares {part.op}() with {constant!r}, but it is always from {values[0]} to "
+                f"{values[-1]}.{' Monday is 0.' * (part.op == 'weekday')}"
+            )

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.app.control.resources import Resource
-from tondo.features.checks import how_to_write, is_round_length, lacks_unit
+from tondo.features.checks import how_to_write, is_round_in_another_unit, lacks_unit
 from tondo.features.definitions import (
     FeatureService,
     FeatureView,
@@ -77,7 +77,7 @@ class UnitCheck:
                         f"{address}: {name} is only {duration(length)}, because a bare number "
                         "means microseconds. Write it with seconds(), hours() or days()."
                     )
-                elif _is_round_in_another_unit(length):
+                elif is_round_in_another_unit(length):
                     yield (
                         f"{address}: {name} is only {duration(length)}. Was it written as "
                         f"{length}? A bare number means microseconds. {how_to_write(length)}"
@@ -153,12 +153,6 @@ def _looks_like_micros(number: float) -> bool:
     is_never = size >= 1e8 and f"{size:.15e}".startswith("1.000000000000000")
     is_whole_days = size < 1e10 and size % 86_400 == 0 and size % (60 * SECOND) != 0
     return is_multiple(size, SECOND) and size < 1e16 and not is_never and not is_whole_days
-
-
-def _is_round_in_another_unit(length: int) -> bool:
-    """Whether nobody would choose these µs, but they are whole hours or days as ms or seconds."""
-    step = 15 * SECOND if length < 30 * MINUTE else 5 * MINUTE
-    return length % step != 0 and any(is_round_length(length * n) for n in (MILLISECOND, SECOND))
 
 
 def _lengths(definition: Any) -> Iterator[tuple[str, int]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import operator
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import ModuleType
@@ -83,11 +84,18 @@ def _where(winner: Creation | None, loser: Creation) -> str:
 def unused_generators(file: Path, module: ModuleType) -> Iterator[str]:
     """Warnings for generators that never ran, and so have created nothing to record."""
     for name, value in vars(module).items():
-        if inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED:
+        if _is_waiting(value):
             yield (
-                f"{file}: {name} is a generator that never runs, so any definitions in it are not "
+                f"{file}: {name} is an iterator that never runs, so any definitions in it are not "
                 "applied. Wrap it in list()."
             )
+
+
+def _is_waiting(value: Any) -> bool:
+    if isinstance(value, map):  # its inputs show what is left, without running the function
+        _, *inputs = value.__reduce__()[1]
+        return all(operator.length_hint(each) for each in inputs)
+    return inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED
 
 
 def _is_model(value: Any) -> bool:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from tondo.app.control.bare_numbers import doubtful_numbers
 from tondo.app.control.resources import Resource
 from tondo.app.control.specs import SPECS, readable_spec
 from tondo.app.control.validation import FieldPath, misread_values
@@ -18,6 +20,8 @@ _EFFECTS_OF_BLANK = {
     "dry_run": "the rule really acts",
     "rollout": "a new version answers all requests at once",
 }
+_LONG_PERIODS = frozenset({"budget_window", "retention", "window"})
+"""The fields in which 6m is more likely to mean months than minutes."""
 _NEEDS: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
     ("Rule", "alias"): ("then: promote", lambda spec: spec["then"] == "promote"),
     ("Rule", "timezone"): ("cron", lambda spec: spec["cron"]),
@@ -31,6 +35,10 @@ _NEEDS: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object
 def field_warnings(resources: Sequence[Resource]) -> Iterator[str]:
     """A warning for each such field of freshly loaded resources; only their files show them."""
     by_origin = {(each.origin, each.address): each for each in resources}
+    for project in (each for each in resources if each.kind == "Project" and each.origin):
+        # The origin of a whole project is its directory, not the file that describes it.
+        files = Path(project.origin).glob("*")
+        by_origin |= {(str(file), project.address): project for file in files}
     for file in sorted({origin for origin, _ in by_origin if origin.lower().endswith(YAML)}):
         if not Path(file).is_file():  # a project's directory can have any name
             continue
@@ -49,6 +57,13 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
         elif used is not None or document.is_blank("spec", *path):
             effect = _effect_of_blank(resource, path)
             yield path, f"is blank, so {effect}. Give it a value, or remove the field."
+    for name in sorted(_LONG_PERIODS & spec.keys()):
+        if match := re.fullmatch(r"(\d+) ?m", str(spec[name])):
+            yield (
+                (name,),
+                f"is in minutes. Write {match[1]}min, or {30 * int(match[1])}d for months.",
+            )
+    yield from doubtful_numbers(spec, readable_spec(resource.kind, resource.spec))
     for (kind, name), (needed, has_effect) in _NEEDS.items():
         if kind == resource.kind and not has_effect(resource.spec):
             is_default = resource.spec[name] == SPECS[kind].model_fields[name].default

@@ -122,6 +122,9 @@ class Expr(SuggestsMethods):
     __len__ = _unsupported("len()", "Use length() for strings and lists.")
     __pow__ = __rpow__ = _unsupported("**", "Multiply, or use sqrt().")
     __round__ = _unsupported("round()", "Use floor() or ceil().")
+    __float__ = __int__ = _unsupported(
+        "float(), int() and math functions", "Use cast(), or methods such as log() and sqrt()."
+    )
     __xor__ = __rxor__ = _unsupported("^", "Use != between two conditions.")
 
     def is_null(self) -> Expr:
@@ -449,7 +452,6 @@ class _Builder(SuggestsMethods):
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = refused(*_INCOMPLETE)
     __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = refused(*_INCOMPLETE)
     __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = refused(*_INCOMPLETE)
-    __bool__ = refused(*_INCOMPLETE)
 
 
 def refuse_incomplete(value: Any) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.unit.conftest import DEPLOYMENT
+from tondo.app.errors import BadInput
 from tondo.app.projects.loading import load_paths
 
 VIEW = 'FeatureView("extra", entity=card, source=payments, features={"n": count()})'
@@ -184,6 +185,7 @@ MAKE = (
         "x = make('lost')\ndel x",
         "for key in 'ab':\n    x = make('lost', key)",
         "lost = (make(n) for n in 'ab')",
+        "lost = map(make, ['a', 'b'])",
     ],
 )
 def test_a_definition_that_is_created_and_dropped_is_named(shop: Path, code: str) -> None:
@@ -200,6 +202,7 @@ def test_a_definition_that_is_created_and_dropped_is_named(shop: Path, code: str
     "code",
     [
         "_x = make('a')",
+        "used = map(make, ['a', 'b'])\nx = list(used)",
         "x = [make(n) for n in 'ab']",
         "x = replace(make('template'), name='a')",
         "x = make('a')\nx = replace(x, key='other')",
@@ -227,3 +230,22 @@ def test_a_private_name_in_a_second_file_is_named(shop: Path) -> None:
     assert "import that by name" in warning
     add(shop, "definitions.py", "from more import _x")
     assert load_paths([shop])[2] == []
+
+
+def test_days_in_milliseconds_in_yaml_are_named(shop: Path) -> None:
+    """The hint has the duration that was meant, in a warning and in an error."""
+    file = add(shop, "rule.yaml", resource("Monitor", "{family: a.b, every: 2592000000}"))
+    assert any("Write 30d if it is in milliseconds" in each for each in load_paths([file])[2])
+    file.write_text(resource("Monitor", "{family: a.b, every: 86400000}"))
+    with pytest.raises(BadInput, match="Write 1d if it is in milliseconds"):
+        load_paths([file])
+
+
+@pytest.mark.parametrize(("value", "hint"), [("6m", "180d for months"), ("", "is blank")])
+def test_the_fields_of_the_project_itself_are_checked(
+    tmp_path: Path, value: str, hint: str
+) -> None:
+    """Also when its whole directory is loaded."""
+    add(tmp_path, "project.yaml", resource("Project", f"\n  retention: {value}"))
+    (warning,) = load_paths([tmp_path])[2]
+    assert hint in warning

@@ -186,9 +186,23 @@ def test_right_uses_of_a_duration_are_not_reported() -> None:
 
 @pytest.mark.parametrize(
     ("feature", "hint"),
-    [(f.count(f.col("n") > 5), "count().where"), (f.last(f.col("n") == float("nan")), "is_null")],
+    [
+        (f.count(f.col("n") > 5), "count().where"),
+        (f.count().where(f.col("at").weekday().is_in([6, 7])), "Monday is 0"),
+        (f.last(f.col("k").contains("a|b")), "no pattern"),
+        (f.last(f.col("k") + f"_{f.col('n')}"), "f-strings"),
+        (f.last(f.col("n") == float("nan")), "is_null"),
+    ],
 )
 def test_a_feature_that_is_easily_misread_is_reported(feature: Any, hint: str) -> None:
     """It is valid, so the plan only warns."""
     (warning,) = plan([], resources(view(x=feature))).warnings
     assert hint in warning
+
+
+def test_options_that_are_ignored_or_misread_are_reported() -> None:
+    """A ttl next to longer windows only, and a duration for the flag keep=."""
+    windowed = replace(view(), features={"n": f.count().over(f.days(7))}, ttl=f.days(1))
+    assert "ttl=1d has no effect" in plan([], resources(windowed)).warnings[0]
+    source = replace(SOURCE, expect=f.Expect({"r": f.col("n") > 0}, keep=f.days(7)))
+    assert "read as True" in plan([], resources(source)).warnings[0]
