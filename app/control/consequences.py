@@ -16,7 +16,6 @@ from tondo.features.library import Library
 from tondo.features.windows import hop_of
 
 _READING = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
-_ALL_TIMES = "1900-01-01T00:00Z/2200-01-01T00:00Z"
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,11 +155,9 @@ def _load_options(source: Source) -> dict[str, object]:
 
 def _how_to_reload(source: Source) -> str:
     command = f"tondo features ingest {source.name} FILES"
-    if source.has_facts:
-        return f"to correct them from now on, run {command} --again"
     if source.stream is not None:  # no file has the rows that came through the stream
         return f"to replace those of a range, run {command} --replace FROM/UNTIL"
-    return f"to replace them all, pass all their files to {command} --replace {_ALL_TIMES}"
+    return f"to replace them all, pass all their files to {command} --replace all"
 
 
 def _ranges(view: FeatureView) -> Iterator[str]:

@@ -99,7 +99,7 @@ def test_two_projects_with_modules_of_one_name_do_not_meet(shop: Path, tmp_path:
         ("def f(", "was never closed"),
         ("raise SystemExit(3)", ":1: SystemExit"),
         ("from features import Entity\nEntity('a__b', key='k')", ":2: 'a__b' is not a valid"),
-        ("from features import col\ncol('x').yeer()", "'Col' object has no attribute 'yeer'"),
+        ("from features import col\ncol('x').yeer()", "has no method 'yeer'"),
         ("from features import FeatureService\ns = FeatureService('s', ['w:*'])", "no view 'w'"),
         ("\x00", "null bytes"),
     ],
