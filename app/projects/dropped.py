@@ -93,7 +93,7 @@ def unused_generators(file: Path, module: ModuleType) -> Iterator[str]:
 
 def _is_waiting(value: Any) -> bool:
     if isinstance(value, map):  # its inputs show what is left, without running the function
-        _, *inputs = value.__reduce__()[1]
+        inputs = value.__reduce__()[1][1:]
         return all(operator.length_hint(each) for each in inputs)
     return inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED
 
