@@ -7,8 +7,8 @@ import io
 import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from functools import partial
+from dataclasses import dataclass, field, replace
+from functools import cache, partial
 
 import pyarrow as pa
 import pyarrow.csv as csv
@@ -27,6 +27,7 @@ from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import LaidOut, layout_of
 from tondo.features.reading.piece import Piece
+from tondo.features.reading.quotes import check_quotes
 
 _BLOCK_BYTES = 32 << 20
 _NULLS = ["", "\\N"]
@@ -56,13 +57,25 @@ class Delimited(LaidOut):
         return cls(file, layout.names, layout.names, layout=layout, encoding=encoding)
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
-        """The rows with these columns."""
+        """The rows with these columns. Raises BadInput for stray quotes, possibly at the end."""
+        check = cache(partial(check_quotes, self.file, self.encoding, self.layout))
+        # A preview of a large file should not have to wait until all of it is checked.
+        is_small = self.file.path.stat().st_size <= _BLOCK_BYTES
+        remarks = check() if is_small else ()
         lines: list[ExtraRow] = []
         first = 1
-        for columns in self._batches(names, lines):
-            yield self.piece(names, columns, first, lines)
-            first += len(columns[0])
-            lines.clear()
+        try:
+            for columns in self._batches(names, lines):
+                piece = self.piece(names, columns, first, lines)
+                yield replace(piece, remarks=(*remarks, *piece.remarks))
+                first, remarks = first + len(columns[0]), ()
+                lines.clear()
+        except (BadInput, pa.ArrowInvalid, python_csv.Error):
+            check()  # a stray quote is the more useful explanation
+            raise
+        if remarks := remarks if is_small else check():
+            columns = [pa.array([], pa.string()) for _ in names]
+            yield Piece(dict(zip(names, columns, strict=True)), 0, first, remarks=remarks)
 
     def _batches(self, names: Sequence[str], lines: list[ExtraRow]) -> Iterator[list[pa.Array]]:
         """All columns, in batches. Notes and totals of another width are added to ``lines``."""

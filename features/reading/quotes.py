@@ -1,0 +1,130 @@
+"""Checks the quotes of delimited text. Parsers let a stray one swallow the rows that follow it."""
+
+from __future__ import annotations
+
+import codecs
+import io
+import re
+from dataclasses import dataclass
+
+from tondo.features.errors import BadInput
+from tondo.features.reading.encodings import open_text
+from tondo.features.reading.files import DataFile
+from tondo.features.reading.layout import Layout
+
+_BLOCK_BYTES = 1 << 18
+_BYTES = "latin-1"
+"""Maps each byte to one character, so that columns that are not read need no valid encoding."""
+_BREAKS = re.compile(r"[\r\n]+")
+_HINT = 'If the quote is part of the value, double it and quote the whole value: """big"" box".'
+
+
+def check_quotes(file: DataFile, encoding: str, layout: Layout) -> tuple[str, ...]:
+    """Remarks on doubtful quotes. Raises BadInput for a quote that makes rows disappear."""
+    scanner = _Scanner(file.name, layout)
+    with open_text(file, encoding) as stream:
+        text = io.TextIOWrapper(io.BufferedReader(stream), _BYTES, newline="")
+        scanner.scan(text.readline().removeprefix(codecs.BOM_UTF8.decode(_BYTES)))
+        while block := text.read(_BLOCK_BYTES):
+            scanner.scan(block + text.readline())
+    return scanner.finish()
+
+
+@dataclass(slots=True)
+class _Value:
+    """A quoted value: its first line, and the line breaks and separators in it so far."""
+
+    line: int
+    breaks: int = 0
+    separators: int = 0
+
+
+class _Scanner:
+    """Follows the quotes of a text through blocks of whole lines."""
+
+    def __init__(self, name: str, layout: Layout) -> None:
+        self._name, self._layout = name, layout
+        ends = re.escape(layout.separator) + r"\r\n"
+        has_escapes = layout.escaped and not layout.spaced
+        special, pair = (r'"\\', r'""|\\.') if has_escapes else ('"', '""')
+        short = rf'(?<![^{ends}])"[^{special}\r\n]*(?:""[^{special}\r\n]*)*"(?![^{ends}])'
+        literal = rf'(?<=[^{ends} ])"' + (r'|\\."*' if has_escapes else "")
+        # Ordinary text is skipped in one match, because a step in Python for each value is slow.
+        self._ordinary = re.compile(rf"[^{special}]*(?:(?:{short}|{literal})[^{special}]*)*", re.S)
+        self._inside = re.compile(rf"[^{special}]*(?:(?:{pair})[^{special}]*)*", re.S)
+        self._field_end = re.compile(rf" *(?![^{ends}])")
+        self._value: _Value | None = None
+        self._line, self._counted = 1, 0
+        self._doubts: dict[str, tuple[int, int]] = {}
+
+    def scan(self, block: str) -> None:
+        """Reads the next lines. Raises BadInput if a stray quote has joined some of them."""
+        at = 0 if self._value or '"' in block else len(block)
+        while at < len(block):
+            at = self._read_value(block, at, self._value) if self._value else self._skip(block, at)
+        self._line_at(block, len(block))
+        self._counted = 0
+
+    def finish(self) -> tuple[str, ...]:
+        """The remarks on the whole text. Raises BadInput if it ends inside quotes."""
+        if self._value:
+            raise BadInput(
+                f"{self._name}, line {self._value.line}: a quote is never closed",
+                f"Close it, or check that the file was written completely. {_HINT}",
+            )
+        return tuple(
+            f"{self._name}, line {line}{f' and {count - 1:,} more' * (count > 1)}: {what}. {_HINT}"
+            for what, (line, count) in self._doubts.items()
+        )
+
+    def _skip(self, block: str, at: int) -> int:
+        """Moves past the next quote that needs a closer look, which may open a value."""
+        at = start = _end(self._ordinary, block, at)
+        while self._layout.spaced and start and block[start - 1] == " ":
+            start -= 1
+        if block.startswith('"', at) and block[start - 1 : start] in self._field_starts:
+            self._value = _Value(self._line_at(block, at))
+        return at + 1
+
+    @property
+    def _field_starts(self) -> tuple[str, ...]:
+        return "", "\r", "\n", self._layout.separator
+
+    def _read_value(self, block: str, at: int, value: _Value) -> int:
+        """Moves past the closing quote, or to the end of the block."""
+        end = _end(self._inside, block, at)
+        value.breaks += len(_BREAKS.findall(block, at, end))
+        value.breaks -= at == 0 and block[0] in "\r\n"  # blank lines continue the previous break
+        value.separators += block.count(self._layout.separator, at, end)
+        if not block.startswith('"', end):
+            return len(block)
+        self._value, line = None, self._line_at(block, end)
+        if self._field_end.match(block, end + 1):
+            if 0 < value.separators == value.breaks * (len(self._layout.names) - 1):
+                self._doubt(value, "lines that look like rows are read as one quoted value")
+        elif value.breaks:
+            raise BadInput(
+                f"{self._name}, line {value.line}: a quote is not closed before the next one, "
+                f"in line {line}",
+                f"Close it. {_HINT}",
+            )
+        elif line > self._layout.lines:
+            self._doubt(value, "text follows a closing quote, so the quotes are dropped")
+        return end + 1
+
+    def _doubt(self, value: _Value, what: str) -> None:
+        line, count = self._doubts.get(what, (value.line, 0))
+        self._doubts[what] = line, count + 1
+
+    def _line_at(self, block: str, at: int) -> int:
+        """The number of the line at a position, which must not be before the previous one."""
+        text, self._counted = block[self._counted : at], at
+        self._line += text.count("\n")
+        if "\r" in text:
+            self._line += text.count("\r") - text.count("\r\n")
+        return self._line
+
+
+def _end(pattern: re.Pattern[str], text: str, at: int) -> int:
+    match = pattern.match(text, at)
+    return match.end() if match else at
