@@ -79,6 +79,7 @@ def _compact_date(digits: str) -> datetime | None:
 def read_span(text: str) -> tuple[int, int]:
     """The start and end in µs of a UTC day, such as 2013-11-01, or of FROM/UNTIL.
 
+    Both are times with a zone, or UTC days; UNTIL is excluded.
     Raises BadInput for anything else, or if the end is not after the start.
     """
     if day := _DAY.fullmatch(text):
@@ -90,10 +91,16 @@ def read_span(text: str) -> tuple[int, int]:
             f"{text!r} is not a time range",
             "Write a day, such as 2013-11-01, or FROM/UNTIL with time zones.",
         )
-    first, end = map(read_moment, parts)
+    first, end = map(_read_bound, parts)
     if end <= first:
         raise BadInput(f"the range {text} does not end after its start", "Write FROM/UNTIL.")
     return first, end
+
+
+def _read_bound(text: str) -> int:
+    """A time in µs; a UTC day means its first microsecond."""
+    day = _DAY.fullmatch(text)
+    return read_moment(f"{day[1]}Z" if day else text)
 
 
 def read_as_of(text: str) -> int:

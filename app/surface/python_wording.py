@@ -5,15 +5,22 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from tondo.app.errors import TondoError
 from tondo.app.surface.results import has_notes
 from tondo.features.frames.files import FILE_NAMES
+from tondo.features.reading.format import DATES, DECIMALS, UNITS
 
 _FILE = re.compile("|".join(rf"(?:\S*/)?{re.escape(name)}" for name in FILE_NAMES))
-_WITH_VALUE = re.compile(
-    r"--(times|dates|encoding) (UTC|[A-Z]\w+/\w+|[mun]?s\b|\w+-first|cp\d+|utf-\d+)"
-)
+_VALUES = {
+    "times": "|".join(["UTC", r"[A-Z]\w+(?:/[\w+-]+)+", *UNITS]),
+    "dates": "|".join(DATES),
+    "decimal": "|".join(map(re.escape, DECIMALS)),
+    "encoding": r"cp\d+|utf-\d+",
+    "sheet": r"""'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*\"""",
+}
+"""Patterns for the values that hints suggest for each option."""
 _OPTION = re.compile(r"--(times?|dates|decimal|encoding|sheet|label-on|label-id|stream|run)\b")
 
 
@@ -38,5 +45,15 @@ def in_python_terms(*, is_in_memory: bool) -> Iterator[None]:
 
 
 def _with_arguments(hint: str) -> str:
-    hint = _WITH_VALUE.sub(r'\1="\2"', hint)
+    for name, values in _VALUES.items():
+        value = rf"(?:{values})(?![\w-])"
+        choices = rf"--{name} ({value}(?:(?:, | or ){value})*)"
+        hint = re.sub(choices, partial(_as_arguments, name, value), hint)
     return _OPTION.sub(lambda option: f"{option[1].replace('-', '_')}=", hint)
+
+
+def _as_arguments(name: str, value: str, choices: re.Match[str]) -> str:
+    """``--times s or ms`` as ``times="s" or times="ms"``."""
+    if name == "sheet":  # quoted already
+        return f"{name}={choices[1]}"
+    return re.sub(value, rf'{name}="\g<0>"', choices[1])

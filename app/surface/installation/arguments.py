@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any, TypedDict, cast
 from uuid import UUID
 
 from tondo.app.errors import BadInput
@@ -18,6 +18,8 @@ from tondo.features.language.expressions import micros
 
 Moment = datetime | str | int
 """A time: a datetime with its zone, RFC 3339 text, or UTC µs."""
+Span = date | str | tuple[date | Moment, date | Moment]
+"""A range of time: a UTC day, text such as ``FROM/UNTIL``, or its start and its excluded end."""
 Length = timedelta | str | int
 """A length of time: a timedelta, text such as ``7d``, or µs."""
 
@@ -100,6 +102,22 @@ def split_written(options: Mapping[str, Any]) -> dict[str, Any]:
 def as_texts(values: Mapping[str, Any]) -> dict[str, str]:
     """Parameters of a run, which may be of any type."""
     return {name: str(value) for name, value in values.items()}
+
+
+def span_text(span: Span | None) -> str | None:
+    """A range of time as text; text stays as it is. Raises BadInput for other values."""
+    if span is None or isinstance(span, str):
+        return span
+    if _is_day(span):
+        return str(span)
+    if isinstance(span, tuple | list) and len(span) == 2 and None not in span:
+        return "/".join(str(end if _is_day(end) else time_text(cast(Moment, end))) for end in span)
+    hint = "Use a day, such as date(2025, 3, 1), or a pair of days or times: (start, end)."
+    raise BadInput(f"{span!r} is not a time range", hint)
+
+
+def _is_day(value: object) -> bool:
+    return isinstance(value, date) and not isinstance(value, datetime)
 
 
 def time_text(moment: Moment | None) -> str | None:

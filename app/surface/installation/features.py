@@ -12,10 +12,12 @@ from tondo.app.surface.installation.arguments import (
     Length,
     Moment,
     Rows,
+    Span,
     Written,
     joined,
     json_row,
     length_text,
+    span_text,
     split_written,
     time_text,
 )
@@ -91,7 +93,7 @@ class Features(Calls):
         *,
         stream: bool = False,
         again: bool = False,
-        replace: str | None = None,
+        replace: Span | None = None,
         sync: bool = False,
         project: str | Path | None = None,
         **written: Unpack[Written],
@@ -99,14 +101,14 @@ class Features(Calls):
         """Puts rows into a source's lake table, or through its event log with ``stream``.
 
         Rows that were ingested before are skipped, unless ``again`` is set. ``replace`` is a range
-        of event time (a UTC day, FROM/UNTIL, or ``all``) whose rows the new ones replace. With
-        ``sync``, the rows are all files of the source, as in ``tondo deploy``: edited ones add only
-        their new rows, and raise Conflict if they have corrections. The other options
+        of event time (a UTC day, FROM/UNTIL as text or a pair, or ``all``) whose rows the new ones
+        replace. With ``sync``, the rows are all files of the source, as in ``tondo deploy``: edited
+        ones add only their new rows, and raise Conflict if they have corrections. The other options
         say how the rows are written, such as ``times="Europe/Berlin"``.
         """
         from tondo.app.surface.arrow_tables import load_readable
 
-        request: dict[str, Any] = {"stream": stream, "again": again, "replace": replace}
+        request: dict[str, Any] = {"stream": stream, "again": again, "replace": span_text(replace)}
         request |= {"written": written, "definitions": self._definitions(project)}
         if sync:
             paths = rows if isinstance(rows, list | tuple) else [rows]
