@@ -94,7 +94,7 @@ def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
     """The tables of a version's training set into which files were loaded since it was made."""
     # These load Arrow, which the other commands on models do not need.
     from tondo.app.store.origins import origins_in
-    from tondo.features.offline.ingest import file_digests
+    from tondo.features.offline.loaded_files import file_digests
 
     lineage, tables = version.lineage, set(version.lineage.snapshots)
     if lineage.training_set:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import orjson
+import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
@@ -33,14 +34,13 @@ from tondo.features.offline.ingest import (
     IngestReport,
     Range,
     Screen,
-    current_digests,
-    digest_of,
     open_rows,
     replace_range,
     within,
 )
 from tondo.features.offline.lake import Condition, source_table, with_table_schema
 from tondo.features.offline.load_review import Reader, added_rows, review
+from tondo.features.offline.stored_review import before_image_remarks
 from tondo.features.plan import ServicePlan, resolve
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
@@ -126,10 +126,6 @@ def _synced(
     lake.create(source_table(typed))
     screen = Screen(typed, platform.clock.now() + tolerance, tolerance)
     plan = plan_sync(lake, screen, opened, command, has_keys=bool(_views(library, source)))
-    if plan.action == "add" and source.has_facts:  # their table only skips those of its last load
-        loaded = current_digests(lake.describe(source.table))
-        if not any(each.file.folders for each in opened):
-            files = [each.file.path for each in opened if digest_of(each, typed) not in loaded]
     return plan.action, plan.remarks, () if plan.action == "nothing" else files
 
 
@@ -156,6 +152,10 @@ def _reviewed(
         read = added_rows(lake, source.table, before, report.snapshot, where)
         stored = with_table_schema(source, lake)
         remarks = list(review(read, stored, views))
+        flag = stored.before_image
+        if flag and any(pc.any(rows[flag]).as_py() for rows in read([flag])):
+            whole = added_rows(lake, source.table, None, report.snapshot)
+            remarks += before_image_remarks(whole, stored, views)
         if not before or span:
             return remarks
 

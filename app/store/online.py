@@ -26,6 +26,7 @@ from tondo.features.library import Library
 from tondo.features.offline.join import read_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.staged_join import Runner
+from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.online import Served
 from tondo.features.online.materialize import events_of_entity, view_id
 from tondo.features.online.materialize import materialize as materialize_view
@@ -62,6 +63,7 @@ def bring_online(platform: Platform, ref: str, until: int | None, advance: Advan
     kept = [materialize(platform, view, cut, advance) for view in others]
     now = platform.clock.now()
     remarks = old_data_remarks(platform.library(), first, platform.lake(), cut, now)
+    remarks = [*remarks, *stored_remarks([first], platform.lake())]
     return done | ({"kept": kept} if kept else {}) | ({"remarks": remarks} if remarks else {})
 
 

@@ -22,6 +22,7 @@ from tondo.features.offline.labels import Label, with_label, write_labelled
 from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.splits import EntitySplit, Split, split_data
+from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,
@@ -64,14 +65,15 @@ def join(
     with scratch_beside(out) as folder:
         spine, read = _spine(platform, plan, options, folder, advance, remarks)
         done = run(plan, spine, out, time_column=options.time_column, inclusive=options.inclusive)
+    snapshots = {**read, **done.snapshots}
     return {
         "out": done.out,
         "rows": done.rows,
         "features": len(plan.outputs),
         "seconds": done.seconds,
-        "snapshots": {**read, **done.snapshots},
+        "snapshots": snapshots,
         "asOf": None if options.as_of is None else written(options.as_of),
-        "remarks": [*remarks.texts(), *_remarks_on(plan, options, out)],
+        "remarks": [*remarks.texts(), *_remarks_on(platform, plan, options, out, snapshots)],
     }
 
 
@@ -151,7 +153,7 @@ def create_set(
     lake, folder = platform.lake(), platform.home.training_sets
     with making(folder) as scratch:
         remarks = Remarks()
-        spine, _ = _spine(platform, plan, options, scratch, advance, remarks)
+        spine, read = _spine(platform, plan, options, scratch, advance, remarks)
         training_set = build_training_set(
             plan,
             lake,
@@ -164,11 +166,18 @@ def create_set(
             clock=platform.clock,
         )
     record_origin(Path(training_set.folder), _origin_of(options.label))
-    of_result = _remarks_on(plan, options, training_set.path)
+    snapshots = {**read, **training_set.snapshots}
+    of_result = _remarks_on(platform, plan, options, training_set.path, snapshots)
     return {**set_data(training_set), "remarks": [*remarks.texts(), *of_result]}
 
 
-def _remarks_on(plan: ServicePlan, options: JoinOptions, joined: Path) -> Iterator[str]:
+def _remarks_on(
+    platform: Platform,
+    plan: ServicePlan,
+    options: JoinOptions,
+    joined: Path,
+    snapshots: Mapping[str, int],
+) -> Iterator[str]:
     """What could mislead about the result of a join."""
     if isinstance(options.spine, Dates) and all(v.view.source.has_facts for v in plan.views):
         yield (
@@ -176,6 +185,8 @@ def _remarks_on(plan: ServicePlan, options: JoinOptions, joined: Path) -> Iterat
             "every time, even before it existed. Add a view of events, or pass the rows to join."
         )
     yield from empty_feature_remarks(plan, joined)
+    labelled = plan if options.label is None else with_label(plan, options.label)
+    yield from stored_remarks((each.view for each in labelled.views), platform.lake(), snapshots)
 
 
 def _origin_of(label: Label | None) -> Origin:

@@ -14,9 +14,10 @@ import pyarrow as pa
 
 from tondo.app.errors import Conflict
 from tondo.features.offline.comparison import Comparison, compare
-from tondo.features.offline.ingest import Screen, current_digests, digest_of, file_digests
+from tondo.features.offline.ingest import Screen, digest_of
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import rows_text
+from tondo.features.offline.loaded_files import current_digests, file_digests
 from tondo.features.reading.table import TypedRows
 from tondo.features.sources import Source
 

@@ -23,6 +23,7 @@ from tondo.features.frames.files import (
     write_frame,
 )
 from tondo.features.frames.frame import read_frame
+from tondo.features.reading.files import omission_remarks
 from tondo.features.reading.names import plain
 
 if TYPE_CHECKING:
@@ -100,10 +101,13 @@ def with_added_columns(
 def load_readable(rows: Any, load: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
     """Has ``load`` ingest the rows, without columns in memory whose values have no one type.
 
-    The report lists these as left out. Raises BadInput with the value if the source needs one.
+    The report lists these as left out, and the files of folders that are not read. Raises BadInput
+    with the value if the source needs such a column.
     """
     if rows is None or paths_of(rows):
-        return load(rows)
+        # This is done by the caller, because files that are left out are not even uploaded.
+        report, omissions = load(rows), [*omission_remarks(paths_of(rows))]
+        return report | ({"remarks": [*omissions, *report.get("remarks", ())]} if omissions else {})
     frame = read_frame(rows)
     problems = {column.name: column.problem for column in frame.columns if column.problem}
     readable = [with_views(column) for column in frame.columns if column.name not in problems]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -22,16 +23,14 @@ from tondo.features.naming import did_you_mean
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import KnownRows, known_rows
 from tondo.features.offline.lake import (
-    CONTENT,
     MARK,
     REPEATED,
     Condition,
     Lake,
-    TableInfo,
     TableSpec,
-    digests_of,
     source_table,
 )
+from tondo.features.offline.loaded_files import Skipped, files_to_skip, marks_after, marks_of_only
 from tondo.features.offline.open_schema import Needed, with_open_schema
 from tondo.features.offline.replacing import (
     losses,
@@ -62,10 +61,6 @@ Range = tuple[int, int]
 """Start and end of a range of event times, UTC µs; the end is excluded."""
 ALL_TIME: Range = (-(1 << 62), 1 << 62)
 """The range that has all rows of a table, even those without times of their own."""
-_SUPERSEDED = f"{MARK}superseded"
-"""The summary key for the files that a table had before all its rows were replaced."""
-_PREFIX = slice(len(CONTENT), len(CONTENT) + 16)
-"""The part of a digest that is kept under that key, which every later snapshot repeats."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,7 +132,7 @@ def ingest(
     with known_rows(lake, source, again) as known:
         new = _then_letters(lake, intake, screen, typed_pieces(intake, screen, progress, known))
         try:
-            snapshot = lake.append(source.table, new, digest=intake.digest)
+            snapshot = lake.append(source.table, new, digest=intake.digest, summary=intake.marks)
         except Conflict:
             if again or not set(intake.digests) <= lake.describe(source.table).digests:
                 raise
@@ -149,7 +144,8 @@ def ingest(
 class Intake:
     """The files that are still to be read, and the digest to record with them.
 
-    ``is_first`` says that the table had no rows before.
+    ``is_first`` says that the table had no rows before. ``remarks`` are about the skipped files,
+    and ``marks`` belong in the summary of the snapshot.
     """
 
     source: Source
@@ -159,6 +155,8 @@ class Intake:
     digest: str
     left_out: Mapping[str, str]
     is_first: bool = False
+    remarks: tuple[str, ...] = ()
+    marks: Mapping[str, str] = field(default_factory=FrozenMap)
 
     def report(
         self,
@@ -183,6 +181,7 @@ class Intake:
             known=skipped,
             doubled=known - skipped,
             remarks=(
+                *self.remarks,
                 *sum((*remarks, *(rows.remarks for rows in self.todo)), Remarks()).texts(),
                 *_kept(self.source, counts.get("unexpected", 0), broken),
                 *_conflicting(self.source, conflicting),
@@ -217,44 +216,38 @@ def open_intake(
     again: bool = False,
     format: Format | None = None,
     needed: Needed | None = None,
+    replacing: bool = False,
 ) -> Intake:
-    """Checks the files' columns, creates the table and finds the files that are new to it."""
+    """Checks the files' columns, creates the table and finds the files that are new to it.
+
+    ``again`` reads all files. ``replacing`` reads known files too, but only one of several copies.
+    """
     source, rows, left_out = open_rows(lake, source, paths, format, needed)
     lake.create(source_table(source))
     table = lake.describe(source.table)
-    before, mark = table.digests, ""
-    if source.has_facts:
-        # After other files, the same file is a change again.
-        mark = f"@{table.snapshot}"
-        before = frozenset(one.partition("@")[0] for one in digests_of(table.summary))
     digests = {part.file: digest_of(part, source) for part in rows}
-    new = {digest: file for file, digest in digests.items() if digest not in before}
+    format = (format or Format()).over(source.format)
+    skip = Skipped()
+    if not (again or replacing):
+        skip = files_to_skip(lake, table, source, {*digests.values()}, format)
+    new = {digest: file for file, digest in digests.items() if digest not in skip.digests}
     files = set(digests if again else new.values())
+    # A table takes each digest only once, so one that may come again is recorded with a suffix.
+    recorded = (
+        f"{digest}@{table.snapshot}" if source.has_facts or digest in table.digests else digest
+        for digest in new
+    )
     return Intake(
         source,
         todo=tuple(part for part in rows if part.file in files),
         skipped=tuple(str(part.file.path) for part in rows if part.file not in files),
         digests=tuple(digests.values()),
-        digest=" ".join(digest + mark for digest in new),
+        digest=" ".join(recorded),
         left_out=left_out,
         is_first=not table.rows,
+        remarks=skip.remarks,
+        marks=marks_after(table, format),
     )
-
-
-def file_digests(digests: Iterable[str]) -> frozenset[str]:
-    """The digests of files among those that a table has recorded."""
-    return frozenset(one.partition("@")[0] for one in digests if one.startswith(CONTENT))
-
-
-def current_digests(table: TableInfo) -> frozenset[str]:
-    """The digests of the files that were loaded since all rows were last replaced."""
-    superseded = set(table.summary.get(_SUPERSEDED, "").split())
-    return frozenset(one for one in file_digests(table.digests) if one[_PREFIX] not in superseded)
-
-
-def _superseded(table: TableInfo, digests: Iterable[str]) -> str:
-    """The mark of a table that now has only the files with these digests."""
-    return " ".join(sorted(one[_PREFIX] for one in file_digests(table.digests) - {*digests})) or "-"
 
 
 def open_rows(
@@ -275,7 +268,9 @@ def open_rows(
             f"source {source.name!r} reads {source.table} where it is: it takes no files",
             "Add the rows there, with the tool that writes that table.",
         )
-    files, format = data_files(paths), (format or Format()).over(source.format)
+    # A file may be named twice, such as by itself and through its folder.
+    files = [*{os.path.abspath(file.path): file for file in data_files(paths)}.values()]
+    format = (format or Format()).over(source.format)
     left_out: Mapping[str, str] = {}
     required: Collection[str] | None = None
     if source.schema is None:
@@ -443,13 +438,7 @@ def _then_letters(
 def nothing_to_do(lake: Lake, intake: Intake) -> IngestReport:
     """The report of an intake whose files are all in the table already."""
     report = intake.report(Counter(), lake.describe(intake.source.table).snapshot)
-    remarks: tuple[str, ...] = ()
-    if not {*intake.digests} <= current_digests(lake.describe(intake.source.table)):
-        remarks = (
-            "these files were loaded before, but their rows have been replaced since. To go back "
-            "to them, repeat the command with --replace all",
-        )
-    return replace(report, nothing_to_do=True, remarks=remarks)
+    return replace(report, nothing_to_do=True, remarks=intake.remarks)
 
 
 def replace_range(
@@ -476,14 +465,15 @@ def replace_range(
             f"Add the new ones: tondo features ingest {source.name} FILE. To replace all rows, "
             "add --replace all.",
         )
-    intake = open_intake(lake, source, files, again=True, format=format, needed=needed)
+    intake = open_intake(lake, source, files, replacing=True, format=format, needed=needed)
     source = intake.source
     now = (clock or SystemClock()).now()
     screen = Screen(source, now + future_tolerance, future_tolerance, first=True)
     time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
     old_days = rows_by_day(rows[time] for rows in table.pieces(table.latest(), [time], old))
     new_days = Counter[int]()
-    about_day = tuple(utc_day_remarks(span, (format or Format()).over(source.format).zone))
+    format = (format or Format()).over(source.format)
+    about_day = tuple(utc_day_remarks(span, format.zone))
 
     def checked(known: KnownRows) -> Iterator[pa.Table]:
         is_elsewhere = known.ids_outside(*span)
@@ -507,9 +497,9 @@ def replace_range(
 
     with known_rows(lake, source) as known:
         rows = _then_letters(lake, intake, screen, checked(known))
-        summary = {REPLACED: str(now)}
+        summary = {**intake.marks, REPLACED: str(now)}
         if span == ALL_TIME:
-            summary[_SUPERSEDED] = _superseded(lake.describe(source.table), intake.digests)
+            summary |= marks_of_only(lake.describe(source.table), intake.digests, format)
         result = lake.replace(source.table, old, rows, digest=intake.digest, summary=summary)
     report = intake.report(screen.counts, result.snapshot or lake.describe(source.table).snapshot)
     remarks = (

@@ -69,7 +69,7 @@ def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterat
             if count:
                 yield f"features do not count {rows_text(count)} without {' or '.join(keys)}"
     if source.id_columns:
-        timely = partial(_in_time, read, source, times)
+        timely = partial(read_in_time, read, source)
         yield from conflict_remark(
             conflicts_in(timely, source, source.id_columns),
             source.id_columns,
@@ -119,9 +119,9 @@ def review_facts(read: Reader, source: Source, views: Sequence[FeatureView]) -> 
             )
 
 
-def _in_time(
-    read: Reader, source: Source, times: Sequence[str], columns: Sequence[str]
-) -> Iterator[pa.Table]:
+def read_in_time(read: Reader, source: Source, columns: Sequence[str]) -> Iterator[pa.Table]:
+    """Some columns and the times of the rows that are well-formed and not late."""
+    times = (source.event_time, source.available_at)
     return (in_time(rows, source) for rows in read([*dict.fromkeys([*columns, *times])]))
 
 
@@ -150,7 +150,7 @@ def conflicts_in(
     """
     seen, repeated, has_repeats = NumberSet(), NumberSet(), False
     for rows in read(names):
-        ids = _digests(rows.filter(pa.array(complete(rows, names))), source, names)
+        ids = column_digests(rows.filter(pa.array(complete(rows, names))), source, names)
         again = ids[~_add_new(seen, ids)]
         repeated.add(again)
         has_repeats |= bool(len(again))
@@ -160,18 +160,19 @@ def conflicts_in(
     seen, differing, count = NumberSet(), NumberSet(), 0
     values, columns = {name: NumberSet() for name in others}, set[str]()
     for rows in read([*names, *others]):
-        rivals = rows.filter(pa.array(repeated.has(_digests(rows, source, names))))
-        ids = _digests(rivals, source, names)
+        rivals = rows.filter(pa.array(repeated.has(column_digests(rows, source, names))))
+        ids = column_digests(rivals, source, names)
         is_repeat = ~_add_new(seen, ids)
         for name, known in values.items():
-            differs = _add_new(known, _digests(rivals, source, [*names, name])) & is_repeat
+            differs = _add_new(known, column_digests(rivals, source, [*names, name])) & is_repeat
             if differs.any():
                 columns.add(name)
                 count += int(_add_new(differing, ids[differs]).sum())
     return Conflicts(count, tuple(name for name in others if name in columns))
 
 
-def _digests(rows: pa.Table, source: Source, names: Sequence[str]) -> Numbers:
+def column_digests(rows: pa.Table, source: Source, names: Sequence[str]) -> Numbers:
+    """A 64-bit digest of these columns for each row."""
     return np.asarray(row_digests([*typed_columns(rows, source, names).values()])[0])
 
 

@@ -98,7 +98,8 @@ def ingest_on_ray(
                 with suppress(Conflict):  # an earlier attempt committed them, and failed afterwards
                     kept = {REPEATED: str(sum(one.counts["unexpected"] for one in staged))}
                     lake.commit(letters, staged_letters, digest=intake.digest, summary=kept)
-            snapshot = lake.commit(source.table, [one.rows for one in staged], digest=intake.digest)
+            parts = [one.rows for one in staged]
+            snapshot = lake.commit(source.table, parts, digest=intake.digest, summary=intake.marks)
         except BaseException:
             _discard(lake, source.table, [piece.rows_id for piece in pieces])
             if letters in lake.tables():

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import hashlib
+import os
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -98,17 +99,44 @@ def _files_of(path: Path) -> Iterator[DataFile]:
     if not path.is_dir():
         yield data_file(path)
         return
-    files = []
-    for file in path.rglob("*"):
-        # Others have no data, such as _SUCCESS or .part-0.crc.
-        if (
-            not any(n.startswith((".", "_")) for n in file.relative_to(path).parts)
-            and file.is_file()
-        ):
-            files.append(file)
+    files = [entry for entry, why in _entries(path) if why is None]
     if not files:
-        raise BadInput(f"there is no file in {path}", f"Name a file or a folder of files: {NAMES}.")
-    yield from map(data_file, sorted(files))
+        what = "; ".join([f"there is no file in {path}", *omission_remarks([path])])
+        raise BadInput(what, f"Name a file or a folder of files: {NAMES}.")
+    yield from map(data_file, files)
+
+
+def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
+    """The files below a folder, sorted, and whatever is left out, with the reason."""
+    for entry in sorted(folder.iterdir()):
+        if entry.name.startswith((".", "_")):  # by convention no data: _SUCCESS, .part-0.crc
+            yield entry, "names that begin with _ or a dot are only read if you pass them directly"
+        elif entry.is_file():
+            yield entry, None
+        elif not entry.is_dir():
+            yield entry, "broken links and special files cannot be read"
+        elif entry.is_symlink():
+            yield entry, "links to folders are only followed if you pass them directly"
+        elif os.access(entry, os.R_OK | os.X_OK):
+            yield from _entries(entry)
+        else:
+            yield entry, "permission denied"
+
+
+def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:
+    """Remarks that name the files and subfolders which ``data_files`` leaves out of folders."""
+    for folder in filter(Path.is_dir, map(Path, paths)):
+        omitted: dict[str, list[str]] = {}
+        checksums = 0
+        for entry, why in _entries(folder):
+            if why is not None and entry.suffix == ".crc":  # Spark writes one for every file
+                checksums += 1
+            elif why is not None:
+                name = entry.relative_to(folder).as_posix() + "/" * os.path.isdir(entry)
+                omitted.setdefault(why, []).append(name)
+        yield from (f"left out {', '.join(names)}: {why}" for why, names in omitted.items())
+        if checksums:
+            yield f"left out {checksums:,} checksum file{'s' * (checksums > 1)} (.crc)"
 
 
 def is_partition(folder: Path) -> bool:

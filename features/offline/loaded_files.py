@@ -1,0 +1,99 @@
+"""What a table remembers of the files that it has loaded, and which files a load skips."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Iterator, Set
+from dataclasses import dataclass
+
+from tondo.features.offline.lake import CONTENT, MARK, Lake, TableInfo
+from tondo.features.reading.format import Format
+from tondo.features.sources import Source
+
+_SUPERSEDED = f"{MARK}superseded"
+"""The summary key for the files that a table had before all its rows were replaced."""
+_PREFIX = slice(len(CONTENT), len(CONTENT) + 16)
+"""The part of a digest that is kept under that key, which every later snapshot repeats."""
+_FORMATS = f"{MARK}formats"
+"""The summary key for digests of the reading options that the stored rows were loaded with."""
+
+
+@dataclass(frozen=True, slots=True)
+class Skipped:
+    """The digests of the files to skip, and warnings if the table may differ from them."""
+
+    digests: frozenset[str] = frozenset()
+    remarks: tuple[str, ...] = ()
+
+
+def files_to_skip(
+    lake: Lake, table: TableInfo, source: Source, digests: Set[str], format: Format
+) -> Skipped:
+    """Which of some files the table has loaded. Repeating a load always skips all its files.
+
+    Facts can go back to an earlier state: if all files are from before the latest load, none is
+    skipped. Next to a newer file, as in a folder that grows, old files must not undo its changes.
+    """
+    known = file_digests(table.digests) & digests
+    if not known:
+        return Skipped()
+    snapshots = lake.history(source.table).snapshots
+    loads = [(s.kind, files) for s in snapshots if (files := file_digests(s.digest.split()))]
+    if source.has_facts and known == digests and not (loads and loads[-1][1] & digests):
+        return Skipped()
+    intact, seen = set(known), set[str]()
+    for kind, files in loads:
+        # A correction that is among the files themselves is meant to override the older ones.
+        if (source.has_facts or kind == "replace") and (files - digests or files & seen):
+            intact.clear()
+        intact |= files
+        seen |= files
+    is_intact = known <= intact & current_digests(table)
+    return Skipped(known, tuple(_remarks(table, source, format, is_intact=is_intact)))
+
+
+def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: bool) -> Iterator[str]:
+    if not is_intact and source.has_facts:
+        yield (
+            "skipped files that were loaded before, but later loads may have changed their values. "
+            "To go back to such a file, load it with --again"
+        )
+    elif not is_intact:
+        yield (
+            "skipped files that were loaded before, but rows have been replaced since. To go back "
+            "to these files, repeat the command with --replace all, or with the range of their rows"
+        )
+    if {*table.summary.get(_FORMATS, "").split()} - {_format_digest(format)}:
+        yield (
+            f"{source.table} has rows that were read with other options, and skipped files are not "
+            "read again. To apply the new options, load all files with --replace all"
+        )
+
+
+def marks_after(table: TableInfo, format: Format) -> dict[str, str]:
+    """The summary entries for a load that adds to a table."""
+    formats = {*table.summary.get(_FORMATS, "").split(), _format_digest(format)}
+    return {_FORMATS: " ".join(sorted(formats))}
+
+
+def marks_of_only(table: TableInfo, digests: Iterable[str], format: Format) -> dict[str, str]:
+    """The summary entries for a load after which a table has only the files with these digests."""
+    others = sorted(one[_PREFIX] for one in file_digests(table.digests) - {*digests})
+    return {_SUPERSEDED: " ".join(others) or "-", _FORMATS: _format_digest(format)}
+
+
+def _format_digest(format: Format) -> str:
+    text = json.dumps(format.given(), sort_keys=True, default=dict)
+    return hashlib.sha256(text.encode()).hexdigest()[:8]
+
+
+def file_digests(digests: Iterable[str]) -> frozenset[str]:
+    """The digests of files among those that a table has recorded."""
+    return frozenset(one.partition("@")[0] for one in digests if one.startswith(CONTENT))
+
+
+def current_digests(table: TableInfo) -> frozenset[str]:
+    """The digests of the files that were loaded since all rows were last replaced."""
+    superseded = set(table.summary.get(_SUPERSEDED, "").split())
+    return frozenset(one for one in file_digests(table.digests) if one[_PREFIX] not in superseded)

@@ -1,0 +1,142 @@
+"""Finds stored rows that contradict each other, which no single load could have noticed.
+
+They arise in tables outside the lake, and when a source gets an ``event_id`` after its rows.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.algebra.view import micros
+from tondo.features.definitions import FeatureView
+from tondo.features.errors import NotFound, Unavailable
+from tondo.features.offline.events import events_of
+from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete
+from tondo.features.offline.lake import Lake
+from tondo.features.offline.load_review import (
+    Reader,
+    column_digests,
+    conflicts_in,
+    read_in_time,
+    rows_text,
+)
+from tondo.features.sources import Source
+
+
+def stored_remarks(
+    views: Iterable[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None = None
+) -> Iterator[str]:
+    """Remarks on the rows behind some views, in the ``snapshots`` by table, or else the latest."""
+    by_source: dict[str, list[FeatureView]] = {}
+    for view in views:
+        for each in (view, *(joined.view for joined in view.source.joined_views)):
+            if each.source.id_columns or each.source.before_image:
+                by_source.setdefault(each.source.name, []).append(each)
+    for readers in by_source.values():
+        source = readers[0].source
+        try:
+            table, snapshot = events_of(source, lake), (snapshots or {}).get(source.table)
+            read = partial(table.pieces, table.latest() if snapshot is None else snapshot)
+            yield from _conflict_remarks(read, source, readers)
+            yield from before_image_remarks(read, source, readers)
+        except (NotFound, Unavailable) as error:  # a table outside may have changed meanwhile
+            yield f"the rows of {source.name} could not be checked for conflicts: {error.what}"
+
+
+def _conflict_remarks(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
+    """A remark if rows with one id differ in a column that the views read."""
+    ignored = {*source.id_columns, *source.joined, *({source.available_at} - {source.event_time})}
+    columns = {name for view in views for name in view.columns_read()} - ignored
+    compared = [name for name in source.given_columns if name in columns]
+    if not (source.id_columns and compared):
+        return
+    conflicts = conflicts_in(
+        partial(read_in_time, read, source), source, source.id_columns, compared
+    )
+    if conflicts.ids:
+        remedy = (
+            f"load the right rows: tondo features ingest {source.name} FILE --replace FROM/UNTIL"
+            if source.at is None
+            else "remove the others there, or name the time of their arrival with available_at="
+        )
+        yield (
+            f"{source.table} has rows with the same {', '.join(source.id_columns)} that differ in "
+            f"{', '.join(conflicts.columns)} ({conflicts.ids:,} id{'s' * (conflicts.ids > 1)}). "
+            "Features use the first to become available, and of equal times the one with the "
+            f"smallest values, even if it was added later. To choose, {remedy}"
+        )
+
+
+def before_image_remarks(
+    read: Reader, source: Source, views: Sequence[FeatureView]
+) -> Iterator[str]:
+    """A remark for each view that subtracts rows which it has not added before."""
+    for view in {view.name: view for view in views}.values() if source.before_image else ():
+        columns = _matched_columns(view)
+        if count := unmatched_before_images(read, source, view.entity.keys, columns):
+            yield (
+                f"{source.table} has {rows_text(count)} with {source.before_image} = true but no "
+                f"earlier row with the same {', '.join(columns)}. {view.name} subtracts such rows "
+                "all the same, so its values are wrong, and counts can be negative. Load the "
+                "missing rows, such as a full copy from before the first change"
+            )
+
+
+def _matched_columns(view: FeatureView) -> list[str]:
+    """The columns in which a before-image must equal a row to undo its effect on a view."""
+    parts = view.aggregations.values()
+    has_window = any(part.window is not None for part in parts)
+    values = sorted({name for part in parts for name in part.columns()})
+    names = dict.fromkeys([*view.entity.keys, *[view.source.event_time] * has_window, *values])
+    return [name for name in names if name != view.source.before_image]
+
+
+def unmatched_before_images(
+    read: Reader, source: Source, keys: Sequence[str], columns: Sequence[str]
+) -> int:
+    """How many before-images find no row to cancel that is equal in ``columns`` and known by then.
+
+    Memory holds a few numbers for each row that equals a before-image.
+    """
+    flag = str(source.before_image)
+
+    def pieces() -> Iterator[tuple[pa.Table, Numbers, Mask]]:
+        for piece in read_in_time(read, source, [*columns, *source.id_columns, flag]):
+            rows = piece.filter(pa.array(complete(piece, keys)))
+            if rows.num_rows:
+                is_image = rows[flag].fill_null(False).to_numpy()
+                yield rows, column_digests(rows, source, columns), is_image
+
+    images, has_images = NumberSet(), False
+    for _, contents, is_image in pieces():
+        images.add(contents[is_image])
+        has_images |= bool(is_image.any())
+    if not has_images:
+        return 0
+    parts = []
+    for rows, contents, is_image in pieces():
+        times = np.maximum(micros(rows[source.available_at]), micros(rows[source.event_time]))
+        ids = np.zeros_like(contents)
+        if source.id_columns:
+            has_id = complete(rows, source.id_columns)
+            ids[has_id] = column_digests(rows, source, source.id_columns)[has_id]
+        is_relevant = images.has(contents)
+        parts.append([values[is_relevant] for values in (contents, times, is_image, ids)])
+    contents, times, is_image, ids = map(np.concatenate, zip(*parts, strict=True))
+    order = np.lexsort((is_image, times, contents))
+    counts = ids[order] == 0
+    counts[np.unique(ids[order], return_index=True)[1]] = True
+    return _shortfall(contents[order[counts]], is_image[order[counts]])
+
+
+def _shortfall(contents: Numbers, is_image: Mask) -> int:
+    """How far the running count of each run of equal contents falls below zero, summed."""
+    steps = np.where(is_image, -1, 1)
+    balance = np.cumsum(steps)
+    starts = np.unique(contents, return_index=True)[1]
+    lowest = np.minimum.reduceat(balance, starts) - (balance - steps)[starts]
+    return int(np.maximum(-lowest, 0).sum())
