@@ -31,6 +31,7 @@ from tondo.features.offline.outputs import (
     scratch_beside,
     write_tables,
 )
+from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
@@ -134,6 +135,7 @@ def _write_predictions(
         report = join_with(platform, advance)(plan, rows, joined, time_column=time_column)
         check_columns(pq.read_schema(joined).names, answer)
         empty = empty_feature_remarks(plan, joined)
+        conflicts = list(stored_remarks((each.view for each in plan.views), lake, report.snapshots))
         target = folder / "predicted.parquet" if is_table else place
         count = _predict(platform, model, joined, target, advance)
         if is_table:
@@ -152,7 +154,7 @@ def _write_predictions(
         "digest": model.digest,
         "run": run,
         "snapshots": dict(report.snapshots),
-        "remarks": [*remarks.texts(), *empty],
+        "remarks": [*remarks.texts(), *empty, *conflicts],
     }
 
 

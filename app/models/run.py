@@ -42,6 +42,7 @@ from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result
 from tondo.app.platform.submitters import current_job
 from tondo.app.store.online import not_online
+from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
@@ -190,7 +191,9 @@ class Run:
         digest = results.inputs_digest(model, inputs)
         if self.request.if_new and (same := results.version_from(self.platform, digest)):
             return results.nothing_new(model.family, same, self.request.run_id)
+        conflicts = self._conflicting_rows(inputs)
         result = run_model(model, inputs, ports)
+        result = replace(result, remarks=(*result.remarks, *conflicts))
         if self.request.search is not None:
             add_to_report(result.report)
         replaced = aliases_of(gallery.history(model.family)).get(CHAMPION)
@@ -202,6 +205,14 @@ class Run:
         offline = not_online(self.platform, inputs.plans[self.model.service])
         data = results.registered(result, self.request.run_id, promoted)
         return data | {"toMaterialize": offline, "inputs": digest}
+
+    def _conflicting_rows(self, inputs: RunInputs) -> list[str]:
+        """Remarks on stored rows that contradict each other, behind the joined features."""
+        if self.model.spine.served or self.recorded_inputs is not None:
+            return []
+        frame = frame_of(self.model.service, inputs.frames, inputs.plans)
+        views = (each.view for each in inputs.plans[self.model.service].views)
+        return list(stored_remarks(views, self.platform.lake(), frame.record["snapshots"]))
 
     @property
     def _rows(self) -> RowSource:

@@ -121,3 +121,27 @@ def test_a_folder_load_names_what_it_leaves_out(tondo: Tondo, tmp_path: Path) ->
     text = tondo("features", "ingest", "sales", tmp_path / "d").err
     for name in ("_b.parquet", "x/.c.parquet", "_tmp/", "linked/", "gone.parquet"):
         assert name in text
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("no_plots")
+def test_training_and_batch_predictions_report_conflicting_rows(
+    tondo: Tondo, tmp_path: Path
+) -> None:
+    """After they are loaded, the template's returns get an id that many of them share."""
+    shop = tmp_path / "shop"
+    tondo("init", shop)
+    tondo("apply", shop, "--yes")
+    for source in ("orders", "returns"):
+        tondo("features", "ingest", source, shop / f"data/{source}.csv")
+    definitions = shop / "definitions.py"
+    old, new = (f'"returned_at",\n    event_id="{name}"' for name in ("order_id", "customer_id"))
+    definitions.write_text(definitions.read_text().replace(old, new))
+    tondo("apply", shop, "--yes")
+    rows = ("--spine", shop / "data/orders.csv", "--time", "ordered_at")
+    for command in (
+        ("train", "shop.returns"),
+        ("models", "predict", "shop.returns:1", *rows, "--out", tmp_path / "scores.parquet"),
+    ):
+        run = tondo(*command)
+        assert "same customer_id that differ in returned_at" in run.out + run.err

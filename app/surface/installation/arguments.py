@@ -12,7 +12,7 @@ from uuid import UUID
 from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.app.times import written as written_time
-from tondo.features.checks import lacks_unit
+from tondo.features.checks import how_to_write, lacks_unit
 from tondo.features.durations import MILLISECOND, is_duration
 from tondo.features.language.expressions import micros
 
@@ -143,7 +143,7 @@ def length_text(length: Length | None) -> str | None:
     if not (isinstance(value, timedelta | int) or is_duration(value)):
         raise BadInput(f"{length!r} is not a length of time", "Use a timedelta, or text like 7d.")
     if isinstance(value, int) and not is_duration(value) and lacks_unit(value):
-        raise BadInput(f"the length {value} has no unit", f"Write '{value}s', or use min, h or d.")
+        raise BadInput(f"the length {value} has no unit", how_to_write(value, as_text=True))
     exact = value // timedelta(microseconds=1) if isinstance(value, timedelta) else round(value)
     if exact % MILLISECOND:
         raise BadInput(f"{exact} µs is not a whole number of milliseconds", "Round it.")
