@@ -5,21 +5,29 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+import numpy as np
+
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.effects import require_kept, require_key, require_links
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
-from tondo.app.projects.draft.ids import is_category, is_named_id
+from tondo.app.projects.draft.ids import as_key, is_category, is_named_id
 from tondo.app.projects.draft.inputs import drop_determining, usable_columns, without_totals
 from tondo.app.projects.draft.key_names import names_a_person, says_id
 from tondo.app.projects.draft.leaks import Evidence
 from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.links import find_links, with_key_types
-from tondo.app.projects.draft.measures import count_groups, is_number, is_unique, key_codes
+from tondo.app.projects.draft.measures import count_groups, is_number, is_unique, key_codes, numbers
+from tondo.app.projects.draft.memorizing import find_memorized
 from tondo.app.projects.draft.outcomes import Outcome, outcome_of
 from tondo.app.projects.draft.related import Related
-from tondo.app.projects.draft.routes import find_routes
+from tondo.app.projects.draft.routes import Routes, find_routes
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.series import series_key
+from tondo.app.projects.draft.split_notes import (
+    group_split_notes,
+    memorized_note,
+    random_split_note,
+)
 from tondo.app.projects.draft.splitting import Subject, find_subject, row_identity
 from tondo.app.projects.draft.tables import SERIES, Table
 from tondo.app.projects.draft.time_option import TimeChoice
@@ -125,7 +133,9 @@ def choose(
     totals = LifetimeTotals(main, time, outcome, routes)
     if not ahead:
         columns = without_totals(main, columns, ids, routes, totals, screening)
-    related = Related(main, times, routes, screening, totals)
+    related = Related(
+        main, times, _with_possible_ids(routes, main, columns, ids), screening, totals
+    )
     facts = related.facts
     if ahead:
         own = [series]
@@ -139,7 +149,7 @@ def choose(
     if ahead and outcome.answer == "value":  # the past of the outcome itself
         quantities.insert(0, label)
     histories = [*_own_histories(main, time, own, quantities), *related.histories]
-    by = _split(main, outcome, time, subject, screening)
+    by, split_notes = _split(main, outcome, time, subject)
     views: list[History | Facts] = [*histories, *facts]
     keys = {column for view in views for column in view.columns}
     described = {column for view in facts for column in view.columns}
@@ -148,6 +158,18 @@ def choose(
         _note_unplanned(main, [n for n in columns if n not in inputs], ids, histories, screening)
     else:
         inputs = [*_inputs(main, columns, ids, by, keys, described, screening)]
+    if not (ahead or guidance.key):
+        candidates = [n for n in candidates if n not in screening.suspects]
+        if memorized := find_memorized(main, outcome, inputs, candidates, by=by, time=time):
+            # Names have already decided about subjects, and about ids that a model may learn.
+            is_decided = (subject and by == subject.key) or (by and ids.issuperset(memorized.key))
+            is_held_out = memorized.is_subject and not is_decided
+            if is_held_out:
+                by, split_notes = memorized.key, [*group_split_notes(main, memorized.key, "")]
+                inputs = _without_group_names(main, inputs, by, screening)
+            split_notes.append(memorized_note(main, memorized, is_held_out=is_held_out))
+    for note in split_notes:
+        screening.note(note)
     for column in inputs:
         if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
             screening.note(
@@ -177,6 +199,23 @@ def choose(
         notes=[*screening.notes, *link_notes(name, links)],
     )
     return _with_prepared(choices, routes.changes)
+
+
+def _with_possible_ids(
+    routes: Routes, main: Table, columns: Sequence[str], ids: Collection[str]
+) -> Routes:
+    """The routes, with the columns that may be entities as ids if no name points to any.
+
+    A running total in a linked table only shows as a leak when rows are grouped by its entity.
+    """
+    repeated = [
+        column.name
+        for column in (as_key(main.columns[name]) for name in columns)
+        if column.is_key and _MANY_VALUES <= column.distinct <= column.known / _FEWEST_EVENTS
+    ]
+    if any(name in ids for name in repeated):
+        return routes
+    return replace(routes, ids=routes.ids | {(main.name, name) for name in repeated})
 
 
 def _series_note(main: Table, series: Sequence[str], time: str) -> str:
@@ -224,28 +263,37 @@ def _entities(
 
 
 def _own_histories(
-    main: Table, time: str, keys: Sequence[tuple[str, ...]], numbers: Sequence[str]
+    main: Table, time: str, keys: Sequence[tuple[str, ...]], quantities: Sequence[str]
 ) -> Iterator[History]:
     for key in keys:
         window = usual_window(main.columns[time], count_groups(key_codes(main, key)))
-        yield History(key, key, main, time, [window], numbers[:_MOST_NUMBERS])
+        yield History(key, key, main, time, [window], quantities[:_MOST_NUMBERS])
 
 
 def _split(
-    main: Table, outcome: Outcome, time: str, subject: Subject | None, screening: Screening
-) -> Sequence[str]:
-    """The columns by which rows are split at random; none to split them by time."""
+    main: Table, outcome: Outcome, time: str, subject: Subject | None
+) -> tuple[Sequence[str], list[str]]:
+    """The columns by which rows are split at random, or none to split by time, with notes."""
     if subject is None or (time and (not subject.has_one_outcome or is_unique(main, subject.key))):
-        return [] if time else row_identity(main, outcome.column)
-    key = " and ".join(subject.key)
+        by = [] if time else row_identity(main, outcome.column)
+        return by, [random_split_note(main, by)] if by else []
     why = f", as they share their {outcome.column.name}" if subject.has_one_outcome else ""
-    screening.note(
-        f"Rows with the same {key} stay together{why}: the model is tested on others than it "
-        "learned from. --key names another column."
-    )
-    if missing := int((key_codes(main, subject.key) < 0).sum()):
-        screening.note(f"{missing:,} rows have no {key}, and are not learned from.")
-    return subject.key
+    return subject.key, [*group_split_notes(main, subject.key, why)]
+
+
+def _without_group_names(
+    main: Table, inputs: Sequence[str], key: Sequence[str], screening: Screening
+) -> list[str]:
+    """The inputs without a text or a serial number that only names the groups of the split."""
+    column = main.columns[key[0]]
+    if len(key) > 1 or len(inputs) == 1 or column.name not in inputs or not column.is_key:
+        return list(inputs)
+    values = numbers(column)
+    if np.nanmax(values) - np.nanmin(values) > 1.2 * column.distinct:
+        return list(inputs)
+    hint = f". If it is a quantity, add --keep {column.name}" if column.dtype == "int" else ""
+    screening.leave_out(main.name, column.name, f"it is an id{hint}")
+    return [name for name in inputs if name != column.name]
 
 
 def _inputs(

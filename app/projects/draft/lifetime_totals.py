@@ -32,6 +32,8 @@ from tondo.app.projects.draft.tables import Column, Table
 from tondo.training.package.arrays import Floats
 
 _FEWEST_ENTITIES, _MOST_ENTITIES, _MOST_COLUMNS = 15, 5_000, 30
+_FEWEST_INFORMATIVE = 8
+"""With fewer entities that differ from the usual value, columns match an aggregate by chance."""
 _FEW = 0.02
 _PIECES = 8
 """A relation between two columns is fitted with this many straight pieces."""
@@ -139,8 +141,12 @@ class LifetimeTotals:
         has_value = (codes >= 0) & ~np.isnan(values)
         by_entity = np.full(count_groups(codes), np.nan)
         by_entity[codes[has_value]] = values[has_value]
-        if (by_entity[codes[has_value]] != values[has_value]).sum() > _FEW * has_value.sum():
+        # A column that is nearly always zero would look constant if all rows counted.
+        changes = (by_entity[codes[has_value]] != values[has_value]).sum()
+        if changes > min(_FEW * has_value.sum(), 0.2 * _informative(values[has_value])):
             return ""  # it changes from row to row
+        if _informative(by_entity) < _FEWEST_INFORMATIVE:
+            return ""
         if key not in self._aggregates:
             self._aggregates[key] = [*self._of_main(key), *self._of_linked_tables(key)]
         for aggregates in self._aggregates[key]:
@@ -230,8 +236,30 @@ def _aggregates(
     return _Aggregates(events.sizes, counts, random_counts, means, others)
 
 
+def _informative(values: Floats) -> int:
+    """The number of known values other than the most common one."""
+    counts = np.unique(values[~np.isnan(values)], return_counts=True)[1]
+    return int(counts.sum() - counts.max(initial=0))
+
+
+def _without_outliers(values: Floats, totals: Floats) -> Floats:
+    """The values, with NaN for the few that fit the totals worst: an export may lack some rows."""
+    known = np.flatnonzero(~(np.isnan(values) | np.isnan(totals)))
+    count = int(_FEW * min(_informative(values[known]), _informative(totals[known])))
+    if not count:
+        return values
+    design = np.column_stack([values[known], np.ones(len(known))])
+    design[:, 0] = (design[:, 0] - design[:, 0].mean()) / design[:, 0].std()
+    errors = np.abs(totals[known] - design @ np.linalg.lstsq(design, totals[known], rcond=None)[0])
+    trimmed = values.copy()
+    trimmed[known[np.argsort(errors)[-count:]]] = np.nan
+    return trimmed
+
+
 def _equals(values: Floats, aggregate: _Aggregate) -> bool:
     """Whether values are the aggregate of all rows in some unit, but not of the earlier rows."""
+    if _EQUAL < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
+        values = _without_outliers(values, aggregate.overall)
     misfit = 1 - correlation(values, aggregate.overall) ** 2
     is_known = ~(np.isnan(values) | np.isnan(aggregate.earlier))
     if misfit > _EQUAL or is_known.sum() < _FEWEST_ENTITIES:

@@ -24,7 +24,13 @@ from tondo.app.projects.draft.key_names import (
     stem,
     table_stems,
 )
-from tondo.app.projects.draft.measures import count_groups, key_codes, matching_rows, take
+from tondo.app.projects.draft.measures import (
+    count_groups,
+    is_unique,
+    key_codes,
+    matching_rows,
+    take,
+)
 from tondo.app.projects.draft.other_rows import has_other_rows
 from tondo.app.projects.draft.steps import Cast
 from tondo.app.projects.draft.tables import Column, Table
@@ -36,7 +42,7 @@ _ENOUGH_VALUES = 10
 _MANY_VALUES = 20
 _SPARSE = 4
 """Integers that are usually this far apart are not matched by chance."""
-_VALUES_TRIED = 200
+_VALUES_TRIED, _MOST_SHARED = 200, 6
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,6 +224,9 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
     _link_by_values(candidates, links, predicted)
     false = [k for k in links.certain if k not in links.named and _is_contradicted(k, links, keys)]
     links.certain = [link for link in links.certain if link not in false]
+    for other in tables:
+        if other.name not in links.reachable(main.name):
+            _link_by_shared_key(main, other, candidates, links)
     for link in links.possible:
         reached = links.reachable(predicted[0])
         question = f"Does {'.'.join(link.source)} refer to {'.'.join(link.target)}?"
@@ -230,6 +239,38 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
         if other is not main:
             _complete_key(table, other, candidates, links)
     return links
+
+
+def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:
+    """Links columns of the same name that identify the other table's rows, but not one by one.
+
+    A price list has a row for each outlet and line, and the weather one for each origin and time.
+    """
+    by_name = {key.name: key for key in keys}
+    pairs = [
+        (source, target)
+        for name in other.columns
+        if (source := by_name.get((main.name, name)))
+        and (target := by_name.get((other.name, name)))
+        if source.column.dtype == target.column.dtype and not target.is_unique
+        if source.share_in(target) >= _NEARLY_ALL
+    ][:_MOST_SHARED]
+    time = event_time(other, known=_SOME)
+    if time and is_unique(other, [time]):
+        return  # any columns would identify its rows
+    for key in itertools.chain(*(itertools.combinations(pairs, size) for size in (1, 2, 3))):
+        ours, theirs = ([pair[side].column for pair in key] for side in (0, 1))
+        names = [column.name for column in theirs]
+        if other.rows < _MANY_VALUES or not is_unique(other, [*names, time] if time else names):
+            continue
+        if (matching_rows(ours, theirs) >= 0).mean() < _NEARLY_ALL:
+            continue
+        shared = [Link(source.name, target.name, is_likely=True) for source, target in key]
+        if len(key) > 1 or theirs[0].dtype == "str":
+            links.certain += shared
+        else:  # one column of small numbers may have another meaning there
+            links.possible[:0] = shared
+        return
 
 
 def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:

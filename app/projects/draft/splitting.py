@@ -58,7 +58,7 @@ def find_subject(
     outcomes = replace(outcome, column=_head(outcome.column)).numbers()
     if key:
         codes = key_codes(table, key)[:_SAMPLE]
-        return Subject(tuple(key), _has_one_outcome(group_agreement(codes, outcomes), outcome))
+        return Subject(tuple(key), has_one_outcome(group_agreement(codes, outcomes), outcome))
     heads = [_head(table.columns[name]) for name in columns]
     varied = [c for c in heads if c.dtype in ("int", "float") and c.name not in ids]
     varied = [c for c in varied if c.distinct >= _FEWEST_GROUPS][: _MEASUREMENTS + 1]
@@ -66,7 +66,7 @@ def find_subject(
     ranks = {}
     for column, codes in _groupings(heads):
         agreement = group_agreement(codes, outcomes)
-        is_one = _has_one_outcome(agreement, outcome)
+        is_one = has_one_outcome(agreement, outcome)
         is_id = column.name in ids
         is_person = is_id and _may_be_people(column)
         others = [values for name, values in measurements.items() if name != column.name]
@@ -78,7 +78,7 @@ def find_subject(
         else:
             signs = [*repeated, *([outcomes[:, 0]] if is_one else [])]
             is_spread = np.bincount(codes + 1)[1:].max() < _LARGEST_GROUP * len(codes)
-            is_subject = is_spread and any(_is_arbitrary(column, values) for values in signs)
+            is_subject = is_spread and any(is_arbitrary(column, values) for values in signs)
         if not is_subject:
             continue
         if column.known >= (0.8 if is_one else _KNOWN) * len(codes):
@@ -108,12 +108,13 @@ def _groupings(columns: Sequence[Column]) -> Iterator[tuple[Column, Ints]]:
             yield column, group_codes([column.values])
 
 
-def _has_one_outcome(agreement: float, outcome: Outcome) -> bool:
+def has_one_outcome(agreement: float, outcome: Outcome) -> bool:
+    """Whether this ``group_agreement`` means that the rows of a group share their outcome."""
     # A quantity may honestly be almost constant, as latitude is within a state.
     return agreement > (0.999 if outcome.answer == "value" else _SAME)
 
 
-def _is_arbitrary(column: Column, values: Floats) -> bool:
+def is_arbitrary(column: Column, values: Floats) -> bool:
     """Whether neighbouring numbers have unrelated values, as ids have and ages have not."""
     if column.dtype == "str":
         return True
