@@ -53,6 +53,8 @@ from tondo.training.trainers.xgboost import LocalTrainer
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
+LONG = [pytest.mark.release, pytest.mark.timeout(1_200)]
+"""A hundred models take about four minutes, as many of them need a process of their own."""
 START = datetime(2025, 1, 1, tzinfo=UTC)
 TIMES = [START + timedelta(hours=hour) for hour in range(ROWS)]
 SPLIT = TimeSplit(
@@ -221,7 +223,7 @@ def outcome(seed: int, folder: Path) -> str:
     [
         pytest.param(range(30), marks=pytest.mark.thorough, id="sample"),
         *(
-            pytest.param(range(first, first + 100), marks=pytest.mark.release, id=f"from {first}")
+            pytest.param(range(first, first + 100), marks=LONG, id=f"from {first}")
             for first in range(0, 500, 100)
         ),
     ],
