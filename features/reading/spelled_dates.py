@@ -109,6 +109,11 @@ def is_month(word: str) -> bool:
     return word in _MONTHS
 
 
+def month_number(word: str) -> int | None:
+    """The number of the month that a word in lower case names or abbreviates, if it does."""
+    return _MONTHS.get(word)
+
+
 def _year(digits: str) -> str:
     if len(digits) == 4:
         return digits

@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.projects.draft.snapshots import stamped_period
 from tondo.app.projects.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
 
@@ -17,10 +18,11 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
     zone = table.format.zone or "UTC"
     instants = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
     local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
-    parts = ["weekday"]
+    period = stamped_period(table.columns[time], zone)
+    parts = ["weekday"] if period in ("", "day") else []
     if len(np.unique(local // HOUR % 24)) > 1:
         parts.append("hour")
-    if local.max() - local.min() > 365 * DAY:
+    if local.max() - local.min() > 365 * DAY and period != "year":
         parts.append("month")
     moment = "f.query_time()" if zone == "UTC" else f'f.query_time().in_zone("{zone}")'
     return {part: f"{moment}.{part}()" for part in parts}
@@ -29,7 +31,8 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
 def calendar_notes(table: Table, time: str) -> Iterator[str]:
     """Says in which time zone the calendar features are computed, if the user named none."""
     if time and (table.zone or table.format.zone is None):
-        parts = ", ".join(calendar_features(table, time))
+        if not (parts := ", ".join(calendar_features(table, time))):
+            return
         yield (
             f"Calendar features ({parts}) use UTC. For local time, add --times with your time "
             "zone, such as --times Europe/Berlin."

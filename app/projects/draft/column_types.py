@@ -15,6 +15,7 @@ from tondo.app.projects.draft.label_columns import as_labels
 from tondo.app.projects.draft.number_columns import are_whole, as_numbers
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.app.projects.draft.time_columns import (
+    are_years,
     as_times,
     date_order,
     is_like_dates,
@@ -29,6 +30,8 @@ from tondo.features.reading.format import SERIAL, Format
 from tondo.features.reading.natural import Inference, natural_type
 from tondo.training.leaks import is_named_like_an_id
 
+_SMALL = 3_000
+"""Numbers below this are years, months or days, and not seconds since 1970."""
 IsNamed = Callable[[RawColumn], bool]
 """Whether an option names a column."""
 
@@ -184,6 +187,8 @@ def _as_times(
     numbers = pa.concat_arrays(
         [cast_column(column, part, finding.dtype) for part in (*parts, *raw.typed)]
     )
+    if are_years(numbers):  # they stay numbers, and a time is added beside them
+        return None
     times = numbers_as_times(raw.name, column, numbers, is_required=is_required)
     if times is None and not raw.typed:
         is_odd = pc.is_in(numbers, odd_numbers(numbers))
@@ -194,9 +199,15 @@ def _as_times(
                 odd = raw.texts().filter(is_odd).unique().to_pylist()
                 times.read_as_empty(raw, odd, "not a time")
     if is_required and (times is None or times.dtype is None):
+        hint = "If they count from 1970, name their unit with --times s, ms, us or ns."
+        if pc.max(numbers).as_py() < _SMALL:
+            hint = (
+                "Name a column of dates, or a year of four digits and its other parts, as in "
+                "--time year,month. To go on without a time, use --time none."
+            )
         raise BadInput(
             f"{raw.files[0].name}: {raw.name} has numbers such as {numbers.drop_null()[0]}, which "
             "are not recognized as times",
-            "If they count from 1970, name their unit with --times s, ms, us or ns.",
+            hint,
         )
     return times

@@ -29,6 +29,8 @@ _END = re.compile(
     r"(^|_)(to|until|thru|through|end|ended|last|due)(_|$)|^valid(to|until)$|^enddate$"
     r"|expir|close|resol|finish|complet|cancel|churn|discharg|deliver|return|refund"
 )
+_LATEST = re.compile(r"(^|_)(last|latest|newest|recent)")
+_CREATION = re.compile(r"creat|sign|regist|join|open|start|since|enrol|added|hire|launch|list")
 _VALIDITY = re.compile(r"valid|effective")
 
 
@@ -56,6 +58,16 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
 def is_update_time(name: str) -> bool:
     """Whether a name says when a row was last written, and not when something happened."""
     return bool(_UPDATE.search(name))
+
+
+def is_latest(name: str) -> bool:
+    """Whether a name says that each new event overwrites the value, as ``last_order_at`` does."""
+    return bool(_LATEST.search(name))
+
+
+def is_creation_time(name: str) -> bool:
+    """Whether a name says when an entity came into being, as ``signed_up_at`` does."""
+    return bool(_CREATION.search(name))
 
 
 def is_validity_time(name: str) -> bool:

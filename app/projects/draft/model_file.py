@@ -79,6 +79,11 @@ def _moments(time: Column, outcome: Outcome) -> str:
     )
     last = len(times) - 1
     moments = [int(times[int(share * last)]) for share in (0.0, *_SHARES, 1.0)]
+    # With years or months, two shares may fall on the same time, and leave a part without rows.
+    if len(distinct := np.unique(times)) > 2:
+        test = max(int(np.searchsorted(distinct, moments[2])), 2)
+        validate = min(max(int(np.searchsorted(distinct, moments[1])), 1), test - 1)
+        moments[1:3] = int(distinct[validate]), int(distinct[test])
     step = DAY if moments[3] - moments[0] > 30 * DAY else SECOND
     moments = [moment // step * step for moment in (*moments[:3], moments[3] + step)]
     lines = [

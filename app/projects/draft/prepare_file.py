@@ -14,6 +14,7 @@ from tondo.app.projects.draft.source_text import WIDTH, literal, word
 from tondo.app.projects.draft.steps import (
     AddConstant,
     AddPeriodEnd,
+    AddTime,
     AddUp,
     Cast,
     DropLater,
@@ -32,6 +33,11 @@ _FUNCTIONS = {
     if inspect.isfunction(function) and function.__module__ == prepare_functions.__name__
 }
 _RESERVED = {*keyword.kwlist, *dir(builtins), *_FUNCTIONS, "folder", "pa", "pc", "pq", "prepare"}
+_RESERVED |= {"UTC", "datetime", "timedelta", "month_number"}
+_TIME_IMPORTS = {
+    "datetime": "from datetime import UTC, datetime, timedelta\n",
+    "months": "from tondo.features.reading.spelled_dates import month_number\n",
+}
 
 
 class PrepareFile:
@@ -51,6 +57,7 @@ class PrepareFile:
         if self._called & {"look_up", "drop_later"}:
             self._called.add("matching_rows")
         script = _SCRIPT.format(
+            **{n: line if "add_time" in self._called else "" for n, line in _TIME_IMPORTS.items()},
             inputs=", ".join(table.name for table in self.inputs),
             body="\n".join(f"    {line}" for text in self._lines for line in text.split("\n")),
             functions="\n\n".join(text for n, text in _FUNCTIONS.items() if n in self._called),
@@ -81,6 +88,9 @@ class PrepareFile:
                 return "cast", "_typed", [literal(column), literal(dtype)]
             case AddConstant(column):
                 return "add_constant", "_keyed", [literal(column)]
+            case AddTime(column, parts, zone):
+                options = [_dict("parts", dict(parts)), *_keywords(zone=zone)]
+                return "add_time", "_timed", [literal(column), *options]
             case AddPeriodEnd(column, start, period, zone):
                 options = _keywords(start=start, period=period, zone=zone)
                 return "add_period_end", "_with_end", [literal(column), *options]
@@ -131,7 +141,7 @@ that are looked up or added up, not only the new ones. Load the files in TO (def
 """
 
 import sys
-from pathlib import Path
+{datetime}from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -140,7 +150,7 @@ import pyarrow.parquet as pq
 
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
-from tondo.features.reading.table import TypedRows
+{months}from tondo.features.reading.table import TypedRows
 
 PROJECT = Path(__file__).parent
 

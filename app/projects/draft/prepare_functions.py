@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
+from tondo.features.reading.spelled_dates import month_number
 from tondo.features.reading.table import TypedRows
 
 
@@ -41,13 +43,52 @@ def add_constant(table: pa.Table, column: str) -> pa.Table:
     return table.add_column(0, column, pa.repeat(column, len(table)))
 
 
+def add_time(table: pa.Table, column: str, parts: dict[str, str], zone: str) -> pa.Table:
+    """Adds the start of the period that columns such as year and month name; null if invalid.
+
+    `parts` maps units to columns. Weeks are ISO weeks. A year such as 2020.25 means April.
+    """
+
+    def number(value: Any) -> float:
+        text = str(value).strip().casefold().rstrip(".")
+        return month_number(text) or float(text.lstrip("qw"))  # Jan, Q1, W01
+
+    def start(row: tuple[Any, ...]) -> datetime | None:
+        try:
+            part = dict(zip(parts, map(number, row), strict=True))
+            year, share = divmod(part.get("year") or part["decimal_year"], 1)
+            week, hour, minute = part.get("week", 1), part.get("hour", 0), part.get("minute", 0)
+            if year < 1000 or not (0 <= week <= 53 and 0 <= hour <= 24 and 0 <= minute < 60):
+                return None
+            first = datetime(int(year), 1, 1, tzinfo=UTC)
+            if "decimal_year" in part:
+                return first + share * (first.replace(year=first.year + 1) - first)
+            if "week" in part:
+                fourth = first.replace(day=4)  # always in week 1
+                return fourth + timedelta(weeks=week - 1, days=-fourth.weekday())
+            if len(part) == 1:
+                years, months = divmod(round(share * 12), 12)
+                return first.replace(year=first.year + years, month=months + 1)
+            month = part["month"] if "month" in part else 3 * part["quarter"] - 2
+            day = first.replace(month=int(month), day=int(part.get("day", 1)))
+            return day + timedelta(hours=hour, minutes=minute)
+        except (KeyError, OverflowError, ValueError):
+            return None
+
+    rows = list(zip(*(table[name].to_pylist() for name in parts.values()), strict=True))
+    starts = {row: start(row) for row in set(rows)}
+    local = pa.array([starts[row] for row in rows], pa.timestamp("us"))
+    times = pc.assume_timezone(local, zone, ambiguous="earliest", nonexistent="latest")
+    return table.append_column(column, times.cast(pa.timestamp("us", "UTC")))
+
+
 def add_period_end(table: pa.Table, column: str, start: str, period: str, zone: str) -> pa.Table:
-    """Adds the end of the day, week, month or year that begins at the time `start`."""
+    """Adds the end of the day, week, month, quarter or year that begins at `start`."""
     times = table[start]
     local = pc.local_timestamp(times.cast(pa.timestamp("us", zone)))
-    days = {"day": 1, "week": 7, "month": 31, "year": 366}[period]
+    days = {"day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}[period]
     ends = pc.add(local, pa.scalar(days * 86_400, pa.duration("s")))
-    if period in ("month", "year"):
+    if period in ("month", "quarter", "year"):
         ends = pc.floor_temporal(ends, unit=period)
     ends = pc.assume_timezone(ends, zone, ambiguous="latest", nonexistent="latest")
     return table.append_column(column, ends.cast(times.type))

@@ -12,6 +12,7 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.draft.calendar_features import calendar_notes
 from tondo.app.projects.draft.choices import Choices, choose
 from tondo.app.projects.draft.column_names import find_column
+from tondo.app.projects.draft.file_names import file_name_notes
 from tondo.app.projects.draft.future_times import future_notes
 from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
 from tondo.app.projects.draft.outcomes import Outcome
@@ -46,7 +47,8 @@ def draft_project(
 ) -> list[str]:
     """Writes the project with a copy of the data, and returns what was decided.
 
-    ``time`` names the event time, or says with ``none`` or ``TABLE=none`` that there is none.
+    ``time`` names the event time or its parts, as in ``year,month``, or says with ``none`` or
+    ``TABLE=none`` that there is none.
     ``key`` names the columns that say who or what a row is about. Each ``link`` names two columns
     with the same keys, as in ``orders.buyer=people.id``. ``keep`` names columns or tables that look
     like leaks but are known in advance. Raises BadInput or NotFound, and then writes nothing.
@@ -58,10 +60,12 @@ def draft_project(
     guidance = read_guidance(
         tables, predicted, key=_several(key), link=_several(link), keep=_several(keep), ask=ask
     )
-    choices = choose(tables, predicted, ahead, read_time_options(times, tables, main), guidance)
+    originals = tables
+    tables, timing = read_time_options(times, tables, predicted, guidance, is_forecast=ahead > 0)
+    choices = choose(tables, predicted, ahead, timing, guidance)
     texts = files(name, choices, question(choices.outcome))
     prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
-    script = PrepareFile(prepared, tables)
+    script = PrepareFile(prepared, originals)
     texts |= script.files if prepared else {}
     for path, text in texts.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
@@ -141,5 +145,6 @@ def _unread(tables: Sequence[Table]) -> Iterator[str]:
         if table.zone:
             yield f"Times of {table.name} are read as {table.zone}: see times= in definitions.py."
         yield from table.notes
+        yield from file_name_notes(table)
         for name, why in table.left_out.items():
             yield f"Not read: {name} of {table.name}: {why}"

@@ -14,6 +14,8 @@ from tondo.app.projects.draft.event_times import (
     Validity,
     companions,
     find_validity,
+    is_creation_time,
+    is_latest,
     is_update_time,
     is_validity_time,
     later_share,
@@ -58,6 +60,8 @@ from tondo.training.leaks import TOO_GOOD
 
 _FEW, _NEARLY_ALL = 0.02, 0.98
 _MOST_AGGREGATED, _MOST_ENTITIES = 12, 4
+_ENOUGH = 20
+"""If this many rows of a class are expected and hardly any occurs, that is no accident."""
 _AS_GOOD_AS_THE_OUTCOME = 0.999
 _TOTAL = re.compile(
     r"lifetime|cumul|total|to_date|so_far"
@@ -200,10 +204,9 @@ class Related:
         """A table with one row for each key: a description, or an event such as a delivery."""
         rows = self._matches(table, join)
         is_own = is_unique(self._main, join.columns)
-        if not is_own:
-            time = self._time_of_parent(table, join, time)
-        elif not time:  # it may be a later event
+        if is_own and not time:  # it may be a later event
             self._require_certain_time(table.name)
+        usual, time = time, self._time_of_row(table, join, time)
         if is_own and self._is_simultaneous(table, join, time):
             self._require_written_before(table, join, time)
         elif is_own and self._time and not time:
@@ -213,7 +216,7 @@ class Related:
         times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
         late = {c.name: self._later_share(take(c, rows)) for c in times}
         if not time or late[time] <= _FEW or is_update_time(time):
-            for name in filter(is_update_time, late):
+            for name in (n for n in late if is_update_time(n) or n == usual):
                 if late[name] > _FEW:
                     self._screening.note(
                         f"Check: {table.name} has only current values, and its {name} is later "
@@ -227,30 +230,65 @@ class Related:
                 table, time = self._known_at_period_end(table, join, time)
             rows = self._past(table, join, time).latest()
             self._require_earlier(rows >= 0, table, join, time)
+            if not is_own:
+                self._require_not_final(rows >= 0, table, time)
         reasons = {n: f"it is often later than {self._time}" for n in late if late[n] > _FEW}
         for later in [*reasons]:
             flags = companions(table, table.columns[later])
             for name in (name for name in flags if name not in (time, *join.other_columns)):
                 why = f"it tells whether there is a {later}, which is often later than {self._time}"
                 reasons.setdefault(name, why)
+            if is_latest(later):
+                event = later.rpartition("_")[0]
+                for name in (n for n in table.columns if "_" in event and n.startswith(event)):
+                    reasons.setdefault(name, f"it changes with {later}")
         self._add_facts(table, join, time, rows, reasons)
         if not time:
             self._note_totals(self.facts[-1])
 
-    def _time_of_parent(self, table: Table, join: Join, time: str) -> str:
-        """The event time of a table, other than the day of each entity's last row in ``main``."""
-        if not (self._time and time):
+    def _time_of_row(self, table: Table, join: Join, time: str) -> str:
+        """The first of ``time`` and the table's other times that says since when a row exists."""
+        if not (self._time and time and self._is_attribute(table, join, time)):
             return time
-        main, keys = self._main, columns_of(table, join.other_columns)
-        moments = numbers(table.columns[time])
-        rows = Past(keys, moments, columns_of(main, join.columns), main.columns[self._time])
+        others = {name: column for name, column in table.columns.items() if name != time}
+        return self._time_of_row(table, join, time_of_events(replace(table, columns=others)))
+
+    def _is_attribute(self, table: Table, join: Join, time: str) -> bool:
+        """Whether a time was written into a row that already existed.
+
+        Hiding the row until then would tell the model that something is still to come.
+        """
+        main, column = self._main, table.columns[time]
+        is_late = self._later_share(take(column, self._matches(table, join))) > _FEW
+        if is_late and is_latest(time):
+            return True
+        if is_unique(main, join.columns):
+            return False
+        # An entity exists before the rows that refer to it.
+        if is_late and _has_own_key(table, join.other_columns) and not is_creation_time(time):
+            return True
+        keys, referring = columns_of(table, join.other_columns), columns_of(main, join.columns)
+        rows = Past(keys, numbers(column), referring, main.columns[self._time])
         latest = rows.count(-DAY, DAY)
         is_last = (latest > 0) & (rows.count(DAY, np.inf) == 0)
         has_several_days = rows.count(end=np.inf) > latest
-        if is_last[has_several_days].sum() <= 0.8 * has_several_days.sum():
-            return time
-        others = {name: column for name, column in table.columns.items() if name != time}
-        return self._time_of_parent(table, join, time_of_events(replace(table, columns=others)))
+        return bool(is_last[has_several_days].sum() > 0.8 * has_several_days.sum())
+
+    def _require_not_final(self, has_happened: Mask, table: Table, time: str) -> None:
+        """Rejects a table whose time ends a class, as that of a customer's last return does."""
+        outcome = self._evidence.outcome
+        if outcome.answer == "value":
+            return
+        classes = self._evidence.outcomes
+        if outcome.answer == "probability":
+            classes = np.column_stack([classes[:, 0], 1 - classes[:, 0]])
+        expected = classes.mean(axis=0) * has_happened.sum()
+        if ((expected >= _ENOUGH) & (classes[has_happened].sum(axis=0) <= _FEW * expected)).any():
+            self._require_kept(
+                table,
+                f"one value of {outcome.column.name} hardly occurs after its {time}, so that time "
+                "seems to be set afterwards",
+            )
 
     def _is_simultaneous(self, table: Table, join: Join, time: str) -> bool:
         """Whether most rows have the time, or only the date, of the row that they belong to."""
@@ -396,6 +434,9 @@ class Related:
         if not is_listed.any():
             raise _Unusable(_no_match(join))
         self._require_harmless(is_listed, source or table)
+        if not (time or source) and self._evidence.implies_outcome(~is_listed):
+            name = self._evidence.outcome.column.name  # as when former customers are deleted
+            self._require_kept(table, f"it only lacks rows for one value of {name}")
         names = [
             n for n, c in table.columns.items() if c.known and n not in (*join.other_columns, time)
         ]
@@ -609,13 +650,17 @@ class Related:
             )
 
 
+def _has_own_key(table: Table, keys: Sequence[str]) -> bool:
+    """Whether a table lists the entities themselves, as customers with id or customer_id does."""
+    return len(keys) == 1 and stem(keys[0]) in {"", *table_stems(table.name)}
+
+
 def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
     """The number of duplicate rows in a table with one row for each key; 0 for other tables."""
     column = table.columns[keys[0]]
-    is_own_key = stem(column.name) in {"", *table_stems(table.name)}
     if len(keys) > 1 or column.distinct < 0.9 * column.known:
         return 0
-    if not is_own_key:
+    if not _has_own_key(table, keys):
         plain = [name for name, each in table.columns.items() if "<" not in each.dtype]
         if count_groups(key_codes(table, plain)) > column.distinct:  # the repeats differ
             return 0

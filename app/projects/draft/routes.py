@@ -75,6 +75,7 @@ def find_routes(
 ) -> Routes:
     """Follows the best chain of links from the table ``main`` to each of the others."""
     routes = Routes({table.name: table for table in tables}, set(ids))
+    routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
     previous = routes.previous = _previous(routes.tables, main, links)
     joins = {
         name: _joins(routes.tables[before], routes.tables[name], links.between(before, name))

@@ -19,13 +19,13 @@ _CHANCE = 40
 
 
 def stamped_period(times: Column, zone: str) -> str:
-    """The longest of year, month, week and day at whose start all times are; "" if none."""
+    """The longest period, from a year to a day, at whose start all times are; "" if none."""
     stamps = times.values.drop_null().unique().cast(pa.timestamp("us", zone))
     local = np.asarray(pc.local_timestamp(stamps))
     days = local.astype("datetime64[D]")
     if (days != local).any():
         return ""
-    for period, unit in (("year", "Y"), ("month", "M")):
+    for period, unit in (("year", "Y"), ("quarter", "3M"), ("month", "M")):
         if len(days) > 1 and (days.astype(f"datetime64[{unit}]") == days).all():
             return period
     is_weekly = len(days) >= _FEWEST_PERIODS and not np.ptp(days.astype(np.int64) % 7)

@@ -30,8 +30,17 @@ class AddConstant:
 
 
 @dataclass(frozen=True, slots=True)
+class AddTime:
+    """Adds ``column``, a time; ``parts`` pairs units such as "year" with their columns."""
+
+    column: str
+    parts: Pairs
+    zone: str
+
+
+@dataclass(frozen=True, slots=True)
 class AddPeriodEnd:
-    """Adds ``column``, the end of the day, week, month or year that starts at ``start``."""
+    """Adds ``column``, the end of the ``period``, such as a month, that starts at ``start``."""
 
     column: str
     start: str
@@ -66,5 +75,5 @@ class AddUp:
     totals: tuple[tuple[str, tuple[str, ...]], ...]
 
 
-Step = Read | Cast | AddConstant | AddPeriodEnd | LookUp | DropLater | AddUp
+Step = Read | Cast | AddConstant | AddTime | AddPeriodEnd | LookUp | DropLater | AddUp
 Steps = tuple[Step, ...]

@@ -20,6 +20,7 @@ from tondo.app.projects.draft.findings import NO_VALUES, Finding
 from tondo.app.projects.draft.raw_columns import MOST_BYTES, MOST_ROWS, RawColumn, raw_columns
 from tondo.app.projects.draft.steps import AddConstant, Read, Steps
 from tondo.app.projects.draft.table_files import TableFiles, table_files
+from tondo.app.projects.draft.time_columns import are_years
 from tondo.app.projects.draft.unread_times import UnreadTime
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn, Remarks, Unclear
@@ -59,6 +60,11 @@ class Column:
         """Whether it can be the key of an entity."""
         return self.dtype in ("str", "int")
 
+    @property
+    def has_years(self) -> bool:
+        """Whether its values are numbers that may be years."""
+        return self.dtype in ("int", "float") and are_years(self.values)
+
     @cached_property
     def times(self) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
         """The values of a time in UTC µs, without nulls."""
@@ -73,6 +79,7 @@ class Table:
     times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
     the user what was decided while reading, such as leaving out a row of totals.
     ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
+    ``changes`` says what was added to it before its links were followed.
     """
 
     name: str
@@ -86,6 +93,7 @@ class Table:
     files: Sequence[Path] = ()
     unread_times: Sequence[UnreadTime] = ()
     steps: Steps = ()
+    changes: Sequence[str] = ()
 
     @property
     def rows(self) -> int:

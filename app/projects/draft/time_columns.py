@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.findings import MOSTLY, Finding, Values
+from tondo.app.projects.draft.findings import MOSTLY, RARE, Finding, Values
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.features.durations import DAY
 from tondo.features.reading.casts import cast_column
@@ -37,6 +37,7 @@ _SERIALS = (3_654, 73_051)
 _RECENT_SERIALS = (36_526, 51_136)
 """Day numbers of spreadsheets: 1910 to 2100, and 2000 to 2040."""
 _RECENT_SECONDS = (946_684_800, 2_208_988_800)
+_YEARS = (1_500, 2_200)
 _FEWEST_DAYS, _FEWEST_ROWS = 20, 100
 _FAR = 5
 """How many times the span of other values a time must be away from them to be a mistake."""
@@ -45,6 +46,12 @@ _FAR = 5
 def is_like_dates(values: Values) -> bool:
     """Whether most values look like dates."""
     return values.share(_DATE) >= MOSTLY
+
+
+def are_years(numbers: pa.Array) -> bool:
+    """Whether nearly all numbers may be years."""
+    known = np.asarray(numbers.drop_null().cast(pa.float64(), safe=False))
+    return bool(len(known) and ((known >= _YEARS[0]) & (known < _YEARS[1])).mean() >= 1 - RARE)
 
 
 def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str | None, str]:

@@ -8,7 +8,13 @@ from dataclasses import dataclass
 
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.column_names import find_column, find_table, may_name
+from tondo.app.projects.draft.composed_times import (
+    with_linked_time,
+    with_main_time,
+    with_named_parts,
+)
 from tondo.app.projects.draft.event_times import event_time
+from tondo.app.projects.draft.guidance import ColumnName, Guidance
 from tondo.app.projects.draft.routes import time_of_events
 from tondo.app.projects.draft.tables import Table
 
@@ -42,36 +48,65 @@ def named_columns(options: Sequence[str]) -> list[str]:
     return [text for text in options if not _is_none(text)]
 
 
-def read_time_options(options: Sequence[str], tables: Sequence[Table], main: Table) -> TimeChoice:
-    """Resolves ``COLUMN``, ``TABLE.COLUMN``, ``none`` and ``TABLE=none``. Raises BadInput."""
+def read_time_options(
+    options: Sequence[str],
+    tables: Sequence[Table],
+    predicted: ColumnName,
+    guidance: Guidance,
+    *,
+    is_forecast: bool,
+) -> tuple[list[Table], TimeChoice]:
+    """Resolves ``[TABLE.]COLUMN``, ``[TABLE.]YEAR,MONTH,…``, ``none`` and ``TABLE=none``.
+
+    The tables are returned with a column for each time that is held in parts. Raises BadInput.
+    """
+    by_name = {table.name: table for table in tables}
+    main = by_name[predicted[0]]
     times: dict[str, str] = {}
-    for text in options:
+    for text in dict.fromkeys(options):
         if _is_none(text):
             spelling = text.rpartition("=")[0].strip()
             table, name = find_table(tables, spelling) if spelling else main, ""
         else:
-            table, name = _time_column(text, tables, main)
-        if table is not main and (usual := time_of_events(table)) != name:
+            table, name = _time_column(text, tables, main, predicted)
+        if table.name != main.name and (usual := time_of_events(table)) != name:
             raise BadInput(
                 f"--time {text} cannot change the time of {table.name}, which is "
                 f"{usual or 'not filled in often enough'}",
                 "Leave out this option, or remove that column from the file.",
             )
-        if times.setdefault(table.name, name) != name:
+        if times.setdefault(table.name, name) != name or by_name[table.name].changes:
             raise BadInput(f"--time is given twice for {table.name}", "Leave out one of the two.")
+        by_name[table.name] = table
     timeless = frozenset(table for table, name in times.items() if not name)
-    return TimeChoice(times.get(main.name, event_time(main)), timeless)
+    if main.name not in times:
+        by_name[main.name], times[main.name] = with_main_time(
+            main, predicted[1], event_time(main), guidance, is_forecast=is_forecast
+        )
+    if times[main.name]:
+        by_name |= {t.name: with_linked_time(t) for t in tables if t.name not in times}
+    return [*by_name.values()], TimeChoice(times[main.name], timeless)
 
 
 def _is_none(text: str) -> bool:
     return text.rpartition("=")[2].strip().casefold() == "none"
 
 
-def _time_column(spelling: str, tables: Sequence[Table], main: Table) -> tuple[Table, str]:
-    headers = main.headers.items()
-    is_in_main = any(may_name(spelling, main.name, main.path, *names) for names in headers)
-    among = [main] if is_in_main or "." not in spelling else tables
-    table, column = find_column(among, spelling, "--time")
+def _time_column(
+    spelling: str, tables: Sequence[Table], main: Table, predicted: ColumnName
+) -> tuple[Table, str]:
+    is_one = any(_has_column(table, spelling) for table in tables)
+    first, *others = [spelling] if is_one else [part.strip() for part in spelling.split(",")]
+    among = [main] if _has_column(main, first) or "." not in first else tables
+    table, column = find_column(among, first, "--time")
+    if others or column.has_years:
+        names = [column.name, *(find_column([table], each, "--time")[1].name for each in others)]
+        if table is main and predicted[1] in names:
+            raise BadInput(
+                f"--time names {predicted[1]}, which is the column to predict",
+                "Name another column with --time.",
+            )
+        return with_named_parts(table, names, is_main=table is main)
     if column.dtype != "time":
         times = [name for name, each in table.columns.items() if each.dtype == "time"]
         raise BadInput(
@@ -79,3 +114,7 @@ def _time_column(spelling: str, tables: Sequence[Table], main: Table) -> tuple[T
             f"Write --time {' or '.join(times)}." if times else "Leave out --time.",
         )
     return table, column.name
+
+
+def _has_column(table: Table, spelling: str) -> bool:
+    return any(may_name(spelling, table.name, table.path, *n) for n in table.headers.items())
