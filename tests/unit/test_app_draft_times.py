@@ -28,7 +28,7 @@ SPELLINGS: dict[str, tuple[str, Spelling]] = {
     "names": ("MS", lambda t: {"arrival_date_year": t.year, "arrival_date_month": t.month_name()}),
     "abbreviations": ("MS", lambda t: {"year": t.year, "month": t.strftime("%b")}),
     "decimals": ("MS", lambda t: {"time": np.round(t.year + (t.month - 1) / 12, 2)}),
-    "fractions": ("5D", lambda t: {"year": t.year + (t.dayofyear - 1) / (365 + t.is_leap_year)}),
+    "fractions": ("5D", lambda t: {"year": t.year + (t.day_of_year - 1) / (365 + t.is_leap_year)}),
     "weeks": ("W-MON", lambda t: {n: t.isocalendar()[n].to_numpy() for n in ("year", "week")}),
     "days": ("11D", lambda t: {"day_of_month": t.day, "month": t.month, "year": t.year}),
     "hours": ("31h", lambda t: {n: getattr(t, n) for n in ("year", "month", "day", "hour")}),

@@ -144,7 +144,10 @@ def _is_certain(table: Table, parts: TimeParts) -> bool:
     if not (is_usable and table.is_complete and _EVENT.fullmatch(parts.topic)):
         return False
     year, *others = parts.columns.values()
-    has_fractions = bool((numbers(table.columns[year]) % 1 > 0).any())
+    # One mean that fills the gaps makes no decimal years, and a "time" of 1987.3 may be seconds.
+    has_fractions = len(np.unique(numbers(table.columns[year]) % 1)) > _FEWEST_TIMES and (
+        "year" in parts.columns or year != "time"
+    )
     return bool(others or parts.topic or has_fractions) or _is_panel(table, year)
 
 

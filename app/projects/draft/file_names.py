@@ -56,7 +56,9 @@ def _names(files: Sequence[Path]) -> list[str]:
     partitions = {path.parent for path in paths if is_partition(path.parent)}
     if len(paths) < 2 or len(partitions) == len(paths):
         return []
-    root = os.path.commonpath([path.parent for path in paths])
+    root = Path(os.path.commonpath([path.parent for path in paths]))
+    while root.name.isdigit():  # the year of sales/2025/01
+        root = root.parent
     return [
         " ".join(
             part.partition(".")[0] if part == path.name else part

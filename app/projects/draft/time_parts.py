@@ -102,6 +102,7 @@ def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
         is_named = unit == "year" or year in ("date", "time", "period", "season")
         if not (is_named and table.columns[year].has_years):
             continue
+        topic = topic if unit == "year" else ""
         columns = {
             each: name
             for name, (each, other) in reversed(meanings.items())
