@@ -33,7 +33,7 @@ def init(
     predict: Annotated[str, typer.Option(metavar="COLUMN", help="What to predict.")] = "",
     time: Annotated[
         list[str] | None,
-        typer.Option(metavar="COLUMN", help="When the event of a row happens, or none."),
+        typer.Option(metavar="COLUMN", help="When a row happens: a column, year,month, or none."),
     ] = None,
     ahead: Annotated[
         str, typer.Option(metavar="DURATION", help="Forecast this far ahead, like 7d.")
