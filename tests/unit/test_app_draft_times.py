@@ -64,6 +64,22 @@ def test_parts_give_back_the_times_that_they_were_made_of(
     assert draft({"sales": columns | spell(times)}, time="none").split.startswith("RandomSplit")
 
 
+@pytest.mark.parametrize(
+    ("frequency", "periods", "days_apart"), [("YS", 12, 366), ("QS", 20, 92), ("MS", 5, 31)]
+)
+def test_histories_reach_the_previous_period(
+    draft: Drafter, random: Random, frequency: str, periods: int, days_apart: int
+) -> None:
+    """They also do not average the parts of the time."""
+    times, columns = panel(random, frequency, periods)
+    tables = {"sales": {"year": times.year, "month": times.month} | columns}
+    definitions = draft(tables, time="year,month", key="region").definitions
+    windows = re.findall(r"over\(f\.days\((\d+)\)\)", definitions)
+    assert min(map(int, windows)) > days_apart
+    assert 'f.mean(f.col("x"))' in definitions
+    assert 'f.mean(f.col("year"))' not in definitions
+
+
 @pytest.mark.parametrize("periods", [3, 4, 5, 7])
 def test_each_part_of_the_split_gets_a_period(draft: Drafter, random: Random, periods: int) -> None:
     """Even with only three years."""

@@ -29,6 +29,7 @@ from tondo.app.projects.draft.split_notes import (
     random_split_note,
 )
 from tondo.app.projects.draft.splitting import Subject, find_subject, row_identity
+from tondo.app.projects.draft.steps import AddTime
 from tondo.app.projects.draft.tables import SERIES, Table
 from tondo.app.projects.draft.time_option import TimeChoice
 from tondo.app.projects.draft.unused import link_notes, unused_tables
@@ -145,7 +146,8 @@ def choose(
         own = _entities(main, columns, ids, subject) if time else []
         if time and guidance.key and guidance.key not in own and not is_unique(main, guidance.key):
             own.append(guidance.key)
-    quantities = [n for n in columns if n not in ids and is_number(main.columns[n])]
+    time_parts = {n for step in main.steps if isinstance(step, AddTime) for _, n in step.parts}
+    quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
     if ahead and outcome.answer == "value":  # the past of the outcome itself
         quantities.insert(0, label)
     histories = [*_own_histories(main, time, own, quantities), *related.histories]

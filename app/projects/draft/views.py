@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+import numpy as np
+
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.durations import DAY, HOUR
 
@@ -54,8 +56,15 @@ def usual_window(times: Column, entities: int) -> int:
 
 
 def fitting_windows(times: Column) -> list[int]:
-    """The windows that are at most a sixth of the time that the events cover, the longest first."""
-    return [window for window in _WINDOWS if window <= max(HOUR, _span(times) // 6)]
+    """The windows that are at most a sixth of the time that the events cover, the longest first.
+
+    Those would be empty for data such as yearly figures, which get one window of three periods.
+    """
+    windows = [window for window in _WINDOWS if window <= max(HOUR, _span(times) // 6)]
+    gaps = np.diff(np.unique(times.times))
+    if len(gaps) and gaps.min() >= max(DAY, windows[0]):
+        return [3 * (int(np.median(gaps)) // DAY + 1) * DAY]
+    return windows
 
 
 def _span(times: Column) -> int:
