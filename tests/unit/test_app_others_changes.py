@@ -102,7 +102,7 @@ def test_old_files_are_noticed(people: tuple[Person, Person]) -> None:
     ann, bob = people
     edit(ann.project / "project.yaml", "tier: 2", "tier: 3")
     new = (ann.project / "deployment.yaml").read_text().replace("name: fraud", "name: second")
-    (ann.project / "second.yaml").write_text(new)
+    (ann.project / "second.yaml").write_text(new.replace("spec: {", "spec: {model: second, "))
     assert ann.apply(ann.plan())["warnings"] == []
     changed, added = bob.plan()["warnings"]
     then = "it on 1970-01-01 00:00:01Z"
