@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any
 
-from tondo.features.checks import checked_duration
+from tondo.features.checks import BareNumber, checked_duration, is_round_in_another_unit
 from tondo.features.dtypes import DType, is_list
 from tondo.features.durations import plain
 from tondo.features.errors import DefinitionError
@@ -61,6 +61,8 @@ class Aggregation(ByValue, SuggestsMethods):
     def over(self, window: int | timedelta) -> Aggregation:
         """Aggregates only the events of the last ``window``, such as ``days(7)``."""
         length = checked_duration(f"{self.kind}().over({window!r})", "", window)
+        if type(length) is int and is_round_in_another_unit(length):
+            length = BareNumber(length)
         return replace(self, window=plain(length))
 
     def where(self, condition: Expr) -> Aggregation:

@@ -22,6 +22,12 @@ from tondo.features.durations import (
 from tondo.features.errors import DefinitionError
 
 
+class BareNumber(int):
+    """A window that was written without a unit, and looks like hours or days in another one."""
+
+    __slots__ = ()
+
+
 def set_fields(definition: Any, **fields: Any) -> None:
     """Sets normalized fields of a frozen definition; for use in ``__post_init__``."""
     for name, value in fields.items():
@@ -41,7 +47,9 @@ def check_duration(place: str, name: str, value: Any, least: int = MILLISECOND) 
 
     Anything below a millisecond is probably a number without its unit, as in ``over(7)``.
     """
-    if value is not None and (type(value) not in (int, Duration) or not least <= value <= CALENDAR):
+    if value is not None and (
+        type(value) not in (int, Duration, BareNumber) or not least <= value <= CALENDAR
+    ):
         what = f"{name}={value!r}" if name else repr(value)
         raise DefinitionError(
             f"{place}: {what} is not a duration", "Use, for example, hours(3) or days(7)."
@@ -62,6 +70,8 @@ def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND
     if value is None:
         return None
     # A finer hop than intended costs memory, but gives no wrong value.
+    if name != "hop" and is_duration(value) and is_round_in_another_unit(int(value)):
+        return value  # so that it is not taken for a bare number
     if name == "hop" or not lacks_unit(int(value)):
         return int(value)  # the engines compute with it, which is faster with a plain int
     if is_duration(value):

@@ -14,6 +14,7 @@ from typing import Any
 import orjson
 
 from tondo.features.aggregations import Aggregation
+from tondo.features.checks import BareNumber
 from tondo.features.definitions import (
     Entity,
     FeatureService,
@@ -45,7 +46,7 @@ def to_data(thing: Any) -> Any:
     """The definition, expression or plan as JSON-compatible data."""
     form = _FORMS.get(type(thing))
     if form is None:
-        return thing
+        return int(thing) if type(thing) is BareNumber else thing
     values = {name: getattr(thing, attribute) for name, attribute in form.fields.items()}
     data = {name: _stored(name, value) for name, value in values.items()}
     return {"is": form.name} | {n: part for n, part in data.items() if part or n not in _OPTIONAL}

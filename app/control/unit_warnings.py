@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.app.control.resources import Resource
-from tondo.features.checks import how_to_write, is_round_in_another_unit, lacks_unit
+from tondo.features.checks import BareNumber, how_to_write, is_round_in_another_unit, lacks_unit
 from tondo.features.definitions import (
     FeatureService,
     FeatureView,
@@ -17,7 +17,7 @@ from tondo.features.definitions import (
     ViewRole,
     source_units,
 )
-from tondo.features.durations import MILLISECOND, MINUTE, SECOND, duration, is_multiple
+from tondo.features.durations import MILLISECOND, MINUTE, SECOND, duration, is_duration, is_multiple
 from tondo.features.errors import DefinitionError
 from tondo.features.expecting import Expect
 from tondo.features.language.derivation import read_features
@@ -72,15 +72,10 @@ class UnitCheck:
             if isinstance(definition, FeatureService):
                 yield from self._default_warnings(address, definition)
             for name, length in _lengths(definition):
-                if length > 1 and (length % MILLISECOND or lacks_unit(length)):
+                if _is_too_short(length):
                     yield (
                         f"{address}: {name} is only {duration(length)}, because a bare number "
                         "means microseconds. Write it with seconds(), hours() or days()."
-                    )
-                elif is_round_in_another_unit(length):
-                    yield (
-                        f"{address}: {name} is only {duration(length)}. Was it written as "
-                        f"{length}? A bare number means microseconds. {how_to_write(length)}"
                     )
 
     def expression_warnings(
@@ -115,6 +110,26 @@ class UnitCheck:
                     f"{address}: the default of {ref} is {value:,}, but the feature is in "
                     "microseconds. Write it as a duration, such as days(7)."
                 )
+
+
+def bare_number_warnings(definition: Any) -> Iterator[str]:
+    """Warnings about lengths that were written as numbers, and seem to be in another unit.
+
+    Only a newly constructed definition shows this: ``minutes(36)`` is stored as the same number.
+    """
+    for name, length in _lengths(definition):
+        is_window = name not in ("fresh", *_LENGTHS)
+        is_bare = isinstance(length, BareNumber) if is_window else not is_duration(length)
+        if is_bare and is_round_in_another_unit(length) and not _is_too_short(length):
+            yield (
+                f"{type(definition).__name__}/{definition.name}: {name} is only "
+                f"{duration(length)}, because a bare number such as {length} means microseconds. "
+                f"{how_to_write(length)}"
+            )
+
+
+def _is_too_short(length: int) -> bool:
+    return length > 1 and bool(length % MILLISECOND or lacks_unit(int(length)))
 
 
 def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Iterator[str]:
@@ -158,10 +173,10 @@ def _looks_like_micros(number: float) -> bool:
 def _lengths(definition: Any) -> Iterator[tuple[str, int]]:
     expect = getattr(definition, "expect", None)
     if isinstance(expect, Expect) and expect.fresh:
-        yield "fresh", int(expect.fresh)
+        yield "fresh", expect.fresh
     for name in _LENGTHS:
         if length := getattr(definition, name, None):
-            yield name, int(length)
+            yield name, length
     if isinstance(definition, FeatureView):
         for name, aggregation in definition.aggregations.items():
             if aggregation.window is not None:

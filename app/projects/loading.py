@@ -23,6 +23,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.resources import Resource, make, of_definition, read_yaml
+from tondo.app.control.unit_warnings import bare_number_warnings
 from tondo.app.errors import BadInput, DefinitionError, NotFound, TondoError
 from tondo.app.projects import dropped, model_checks, unapplied
 from tondo.app.projects.field_warnings import field_warnings
@@ -224,10 +225,16 @@ def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
 def _code_warnings(
     modules: Mapping[Path, ModuleType], creations: Sequence[Creation], resources: Sequence[Resource]
 ) -> tuple[str, ...]:
-    """The warnings about what the Python files that were run overwrite or never create."""
+    """The warnings about what the Python files overwrite, never create, or give no unit."""
     warnings = list(dropped.overwritten(creations, resources))
     for file, module in modules.items():
         warnings += [*unapplied.overwritten(file), *dropped.unused_generators(file, module)]
+    specs = [resource.spec for resource in resources]
+    for definition in (each.definition for each in creations):
+        if (lines := [*bare_number_warnings(definition)]) and of_definition(
+            definition
+        ).spec in specs:
+            warnings += [line for line in lines if line not in warnings]
     return tuple(warnings)
 
 

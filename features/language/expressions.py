@@ -155,7 +155,11 @@ class Expr(SuggestsMethods):
         return Call("is_in", (self, *constants))
 
     def cast(self, to: Any) -> Expr:
-        """The value as another type; one that does not fit has the state ``error``."""
+        """The value as another type; one that does not fit has the state ``error``.
+
+        Casts between times and integers count microseconds since 1970. For a column of seconds,
+        write ``(col("x") * 1_000_000).cast(datetime)``.
+        """
         return Call("cast", (self,), (dtype_of(to),))
 
     def abs(self) -> Expr:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pytest
@@ -18,7 +19,7 @@ from tests.unit.test_features_durations import (
 )
 from tondo.app.control.plan import MEANING, plan
 from tondo.app.control.resources import Resource, Stored, of_definition
-from tondo.app.control.unit_warnings import UnitCheck
+from tondo.app.control.unit_warnings import UnitCheck, bare_number_warnings
 from tondo.features.language.expressions import Lit
 
 OLD_WEEK = Lit(WEEK_US, "int")
@@ -140,7 +141,7 @@ def test_days_in_milliseconds_are_reported(count: int) -> None:
     """As a window and as a ttl, with the duration that was meant."""
     number = count * 86_400_000
     for each in (view(x=f.count().over(number)), replace(view(), ttl=number)):
-        (warning,) = unit_warnings([], resources(each))
+        (warning,) = [*unit_warnings([], resources(each)), *bare_number_warnings(each)]
         assert f"days({count}) if it is in milliseconds" in warning
 
 
@@ -149,6 +150,61 @@ def test_usual_short_windows_are_not_reported() -> None:
     lengths = [*map(f.seconds, (1, 5, 10, 45, 90)), *map(f.minutes, (1, 3, 9, 18, 45, 90, 180))]
     windows = {f"w{n}": f.count().over(length) for n, length in enumerate(lengths)}
     assert not unit_warnings([], resources(view(**windows)))
+
+
+@pytest.mark.parametrize("length", [f.minutes(36), timedelta(minutes=72), f.hours(1) * 1.2])
+def test_a_length_with_a_unit_is_not_taken_for_a_bare_number(length: Any) -> None:
+    """Not in a copy either; the same number without a unit is reported and stored alike."""
+    number = int(length / timedelta(microseconds=1) if isinstance(length, timedelta) else length)
+    stated, bare = (replace(view(x=f.count().over(n)), ttl=n) for n in (length, number))
+    assert not [*bare_number_warnings(replace(stated)), *unit_warnings([], resources(stated))]
+    assert len([*bare_number_warnings(replace(bare))]) == 2
+    assert (resources(stated), stated.fingerprint) == (resources(bare), bare.fingerprint)
+
+
+EPOCH, N = f.col("at").cast(int), f.col("n")
+
+
+@pytest.mark.parametrize(
+    ("feature", "words"),
+    [
+        (f.last(N.cast(datetime)), '(col("n") * 1_000_000) if it is in seconds'),
+        (f.last(EPOCH - N), "'n' as microseconds"),
+        (f.count().where(N.fill_null(0) < EPOCH), "'n' as microseconds"),
+        (f.ref("newest").cast(datetime), "'n' as microseconds"),
+        (f.last(f.col("k").cast(int).cast(datetime)), 'col("k").cast(int) * 1_000_000'),
+        (f.last(EPOCH > 1767225600), "write 1767225600 * 1_000_000."),
+        (f.ref("last").cast(int) - 1767225600000, "write 1767225600000 * 1_000."),
+    ],
+    ids=lambda _: "",
+)
+def test_a_cast_of_times_next_to_another_unit_is_reported(feature: Any, words: str) -> None:
+    """In both directions, and through other features."""
+    (warning,) = unit_warnings([], resources(view(newest=f.max(N), x=feature)))
+    assert words in warning
+
+
+def test_the_printed_conversions_give_the_right_times_and_no_warning() -> None:
+    """Neither do casts of text, differences of times, or lengths in microseconds."""
+    at, in_s = datetime(2025, 5, 31, tzinfo=UTC), 1748649600
+    cases = [
+        ((N * 1_000_000).cast(datetime), at),
+        (EPOCH - (N * 1_000_000), 0),
+        (EPOCH > 1767225600 * 1_000_000, False),
+        (EPOCH > 1767225600000 * 1_000, False),
+        (EPOCH // 1_000_000 == N, True),
+        ((f.col("wait_us")).cast(datetime), at),
+        (f.col("at").cast(str).cast(datetime), at),
+        (EPOCH - f.col("due").cast(int) < 1767225600, True),
+        ((EPOCH + 3_600_000_000).cast(datetime), at + timedelta(hours=1)),
+    ]
+    defined = view(**{f"x{n}": f.last(expr) for n, (expr, _) in enumerate(cases)})
+    row = {"k": "a", "at": at, "due": at, "n": in_s, "wait_us": in_s * 10**6}
+    values = defined.test([row], at + timedelta(1))
+    assert [values[f"x{n}"] for n in range(len(cases))] == [value for _, value in cases]
+    assert not unit_warnings(
+        [], resources(defined, replace(view(x=f.last((N * 1).cast(datetime))), name="w"))
+    )
 
 
 TERM, TERM_FEATURE = f.ref("term"), f.last(f.col("n") * f.days(1))

@@ -11,6 +11,7 @@ from tondo.features.dtypes import DType
 from tondo.features.language.derivation import located
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.scalar_functions import TIME_PARTS
+from tondo.features.language.units.epochs import EpochCheck
 from tondo.features.language.units.findings import RATE_HINT, Findings, check_threshold
 from tondo.features.language.units.products import Products
 from tondo.features.language.units.quantities import (
@@ -67,10 +68,12 @@ class Units:
     ) -> dict[str, Feature]:
         """Converts the features of a view; ``order`` lists the derived ones."""
         converted = dict(features)
+        epochs = EpochCheck(self._columns, self._measured, self.features)
         for name in (*(name for name in features if name not in order), *order):
             self._current = self.findings[name] = Findings()
             with located(f"{view}:{name}"):
                 result, quantity = self._convert_feature(features[name])
+            epochs.check(name, features[name], self._current)
             if quantity.kind in (Kind.UNKNOWN, Kind.CONSTANT):
                 quantity = MICROSECONDS if says_microseconds(name) else UNKNOWN
             converted[name], self.features[name] = result, quantity  # type: ignore[assignment]

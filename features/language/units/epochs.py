@@ -1,0 +1,165 @@
+"""Warns where a cast between times and integers meets a number that may not be in microseconds."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+
+from tondo.features.aggregations import Aggregation
+from tondo.features.dtypes import DType
+from tondo.features.durations import MINUTE
+from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
+from tondo.features.language.units.findings import Findings
+from tondo.features.language.units.quantities import Kind, Quantity, says_microseconds
+from tondo.features.language.units.terms import number_in
+
+_COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
+_CHOICES = frozenset({"clip", "fill_null", "if"})
+_SAME_VALUE = frozenset({"first", "last", "min", "max", "mean", "abs", "floor", "ceil"})
+_FACTORS = {"seconds": 1_000_000, "milliseconds": 1_000}
+_SUFFIXES = {
+    "seconds": ("_s", "_sec", "_secs", "_seconds"),
+    "milliseconds": ("_ms", "_msec", "_millis", "_milliseconds"),
+}
+_PLAUSIBLE_US = (6 * 10**14, 42 * 10**14)
+"""About the years 1989 to 2103."""
+_RULE = "Casts between times and integers count microseconds since 1970"
+
+
+class _Type(Enum):
+    TIME = auto()
+    EPOCH = auto()
+    """A time that was cast to an integer."""
+    NUMBER = auto()
+    OTHER = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class _Value:
+    """The type of a value, and the columns and constants in it that no factor has converted."""
+
+    type: _Type = _Type.OTHER
+    columns: frozenset[str] = frozenset()
+    constants: frozenset[float] = frozenset()
+
+
+class EpochCheck:
+    """Checks the features of a view, each after those that it reads.
+
+    ``measured`` and ``features`` say what some columns, and features of any view, measure.
+    """
+
+    def __init__(
+        self,
+        columns: Mapping[str, DType],
+        measured: Mapping[str, Quantity],
+        features: Mapping[str, Quantity],
+    ) -> None:
+        self._columns, self._measured, self._quantities = columns, measured, features
+        self._values: dict[str, _Value] = {}
+        self._findings = Findings()
+
+    def check(self, name: str, feature: Aggregation | Expr, findings: Findings) -> None:
+        """Adds the warnings about a feature to its findings."""
+        self._findings = findings
+        if isinstance(feature, Expr):
+            value = self._visit(feature)
+        else:
+            if feature.condition is not None:
+                self._visit(feature.condition)
+            value = _Value() if feature.of is None else self._visit(feature.of)
+            value = value if feature.kind in _SAME_VALUE else _Value()
+        self._values[name] = _Value(value.type) if says_microseconds(name) else value
+
+    def _visit(self, expr: Expr) -> _Value:
+        if isinstance(expr, Call):
+            return self._visit_call(expr, [self._visit(arg) for arg in expr.args])
+        if isinstance(expr, Col):
+            return self._visit_column(expr.name)
+        if isinstance(expr, Ref):
+            quantity = self._quantities.get(expr.name)
+            is_time = quantity is not None and quantity.kind is Kind.TIME
+            return _Value(_Type.TIME) if is_time else self._values.get(expr.name, _Value())
+        if (number := number_in(expr)) is not None:
+            return _Value(_Type.NUMBER, constants=frozenset({number}))
+        is_time = not isinstance(expr, Lit) or expr.dtype == "time"  # or the query time
+        return _Value(_Type.TIME if is_time else _Type.OTHER)
+
+    def _visit_column(self, name: str) -> _Value:
+        dtype, quantity = self._columns.get(name), self._measured.get(name)
+        if dtype == "time":
+            return _Value(_Type.TIME)
+        has_unit = says_microseconds(name) or (quantity is not None and quantity.has_unit)
+        if has_unit or dtype not in ("int", "float", "str"):
+            return _Value()
+        return _Value(_Type.OTHER if dtype == "str" else _Type.NUMBER, frozenset({name}))
+
+    def _visit_call(self, call: Call, args: list[_Value]) -> _Value:
+        if call.op == "cast":
+            return self._visit_cast(args[0], str(call.params[0]))
+        if call.op in _SAME_VALUE:
+            return args[0]
+        if call.op in ("add", "sub"):
+            args = [_without_lengths(arg) for arg in args]
+        elif call.op not in _COMPARISONS | _CHOICES:
+            return _Value()  # a factor is taken as the conversion
+        args = args[1:] if call.op == "if" else args
+        types, value = [arg.type for arg in args], _merge(args)
+        if _Type.EPOCH in types:
+            self._warn(value)
+            value = _Value(_Type.EPOCH)
+        elif any(isinstance(arg, DurationLit) for arg in call.args):
+            value = _Value(value.type)  # a number next to a duration has its own warning
+        is_difference = call.op == "sub" and types[1] in (_Type.TIME, _Type.EPOCH)
+        return _Value() if is_difference or call.op in _COMPARISONS else value
+
+    def _visit_cast(self, value: _Value, target: str) -> _Value:
+        if target == "time":
+            if value.type is _Type.NUMBER:
+                self._warn(value)
+            return _Value(_Type.TIME)
+        if target not in ("int", "float"):
+            return _Value()
+        is_time = value.type in (_Type.TIME, _Type.EPOCH)
+        return replace(value, type=_Type.EPOCH if is_time else _Type.NUMBER)
+
+    def _warn(self, value: _Value) -> None:
+        for name in sorted(value.columns):
+            self._findings.warn(_column_warning(name, self._columns[name]))
+        for number in sorted(value.constants):
+            for unit, factor in _FACTORS.items():
+                if _PLAUSIBLE_US[0] <= number * factor <= _PLAUSIBLE_US[1]:
+                    self._findings.warn(
+                        f"uses {number:.0f} as microseconds, but it looks like {unit} since 1970. "
+                        f"{_RULE}: write {number:.0f} * {factor:_}."
+                    )
+
+
+def _column_warning(name: str, dtype: DType) -> str:
+    column = f'col("{name}")' + (".cast(int)" if dtype == "str" else "")
+    for unit, suffixes in _SUFFIXES.items():
+        if name.lower().endswith(suffixes):
+            return (
+                f"uses {name!r} as microseconds, but its name suggests {unit}. {_RULE}: write "
+                f"({column} * {_FACTORS[unit]:_})."
+            )
+    return (
+        f"uses {name!r} as microseconds, but its unit is not known. {_RULE}: write "
+        f"({column} * 1_000_000) if it is in seconds, * 1_000 for milliseconds, or * 1 to confirm "
+        "microseconds."
+    )
+
+
+def _without_lengths(value: _Value) -> _Value:
+    """Whole minutes in µs that are added to a time are a length, whatever else they look like."""
+    return replace(value, constants=frozenset(n for n in value.constants if n % MINUTE))
+
+
+def _merge(values: Sequence[_Value]) -> _Value:
+    types = {value.type for value in values}
+    return _Value(
+        next(each for each in _Type if each in types),
+        frozenset(name for value in values for name in value.columns),
+        frozenset(number for value in values for number in value.constants),
+    )
