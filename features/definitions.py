@@ -27,7 +27,7 @@ from tondo.features.checks import (
 )
 from tondo.features.creations import record
 from tondo.features.dtypes import DType, dtype_of
-from tondo.features.durations import from_timedelta, plain
+from tondo.features.durations import duration, from_timedelta, plain
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import check_lasting
 from tondo.features.frozen import ByValue, Computed, FrozenMap
@@ -129,9 +129,9 @@ class FeatureView(Computed):
         most = default_hop(min(windows))
         if self.hop > most:
             raise DefinitionError(
-                f"view {self.name!r}: a hop of {self.hop} µs exceeds the default hop of its "
-                f"shortest window ({min(windows)} µs)",
-                f"Use at most {most} µs.",
+                f"view {self.name!r}: a hop of {duration(self.hop)} exceeds the default hop, "
+                f"{duration(most)}, of its shortest window, {duration(min(windows))}",
+                f"Use at most {duration(most)}, or leave out hop=.",
             )
 
     def _check_kept(self) -> None:

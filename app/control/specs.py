@@ -25,7 +25,7 @@ from pydantic import (
 
 from tondo.app.control.conditions import check
 from tondo.app.control.cron import check_cron, check_zone
-from tondo.app.control.validation import validated
+from tondo.app.control.validation import Refused, validated
 from tondo.app.control.version_facts import CHOICES, example_facts, names_in
 from tondo.app.errors import BadInput
 from tondo.app.times import read_length, read_moment, written
@@ -82,14 +82,6 @@ def _readable(write: Callable[[int], str]) -> PlainSerializer:
     return PlainSerializer(show)
 
 
-class _Refused(ValueError):
-    """A wrong value, with a hint that fits better than the names of all fields."""
-
-    def __init__(self, what: str, hint: str) -> None:
-        super().__init__(what)
-        self.hint = hint
-
-
 def _refusing(check: Callable[[str], object]) -> AfterValidator:
     """Refuses the texts for which ``check`` raises BadInput."""
 
@@ -97,7 +89,7 @@ def _refusing(check: Callable[[str], object]) -> AfterValidator:
         try:
             check(text)
         except BadInput as error:
-            raise _Refused(error.what, error.hint) from None
+            raise Refused(error.what, error.hint) from None
         return text
 
     return AfterValidator(checked)
@@ -414,21 +406,21 @@ class RuleSpec(Spec):
         """Refuses what is never known when the rule looks at it."""
         names, when = names_in(condition) if condition else (), info.data.get("when")
         if when != ALERT and "alert" in names:
-            raise _Refused(f"there is no alert with when: {when}", "Use when: alert.")
+            raise Refused(f"there is no alert with when: {when}", "Use when: alert.")
         if when == "version" and any(name.startswith("labels") for name in names):
-            raise _Refused("a new version has no labels yet", "Use when: labelled.")
+            raise Refused("a new version has no labels yet", "Use when: labelled.")
         return condition
 
     @model_validator(mode="after")
     def _is_consistent(self) -> RuleSpec:
         if (self.when == SCHEDULE) != bool(self.cron):
-            raise _Refused("when: schedule and cron need each other", "Set both or neither.")
+            raise Refused("when: schedule and cron need each other", "Set both or neither.")
         if self.when != DRIFT and self.min_share:
-            raise _Refused("min_share belongs to when: drift", "Use only_if for other events.")
+            raise Refused("min_share belongs to when: drift", "Use only_if for other events.")
         if self.when == DRIFT and self.only_if:
-            raise _Refused("only_if does not apply to drift", "Use min_share.")
+            raise Refused("only_if does not apply to drift", "Use min_share.")
         if self.when == DRIFT and self.then not in ("alert", "retrain"):
-            raise _Refused(f"drift cannot {self.then} a version", "Use then: alert or retrain.")
+            raise Refused(f"drift cannot {self.then} a version", "Use then: alert or retrain.")
         return self
 
 
@@ -688,7 +680,7 @@ _MESSAGES = {"extra_forbidden": "there is no such field", "missing": "it is miss
 
 def _hint(kind: str, error: Mapping[str, Any]) -> str:
     cause = error.get("ctx", {}).get("error")
-    if isinstance(cause, _Refused):
+    if isinstance(cause, Refused):
         return cause.hint
     *way, last = (str(part) for part in error["loc"] or ("spec",))
     known, where = SPECS[kind].model_fields, kind

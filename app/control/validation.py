@@ -13,6 +13,14 @@ FieldPath = tuple[str | int, ...]
 Model = TypeVar("Model", bound=BaseModel)
 
 
+class Refused(ValueError):
+    """A wrong value, with a hint that fits better than the names of all fields."""
+
+    def __init__(self, what: str, hint: str) -> None:
+        super().__init__(what)
+        self.hint = hint
+
+
 def validated(model: type[Model], data: Mapping[str, Any]) -> Model:
     """The data as a model. Raises ValidationError.
 
@@ -21,8 +29,13 @@ def validated(model: type[Model], data: Mapping[str, Any]) -> Model:
     try:
         return model.model_validate(data)
     except ValidationError as error:
-        rejected = {id(each["input"]) for each in error.errors()}
+        # A refused value had the right type. Converting it would hide why it was refused.
+        rejected = {id(each["input"]) for each in error.errors() if not _is_refused(each)}
     return model.model_validate(typed(dict(data), lambda value: id(value) in rejected))
+
+
+def _is_refused(error: Mapping[str, Any]) -> bool:
+    return isinstance(error.get("ctx", {}).get("error"), Refused)
 
 
 def misread_values(

@@ -45,6 +45,13 @@ def entity_splits(
     columns: tuple[str, ...], shares: dict[str, int], seed: int = 0
 ) -> dict[str, EntitySplit]:
     """Adjacent splits of the given sizes in 1,000ths. Raises BadInput if they exceed the whole."""
+    if (total := sum(shares.values())) > PARTS:
+        raise BadInput(
+            f"the shares add up to {total / 10:g}%, which is not a split of the entities",
+            "Use shares that add up to at most 100%.",
+        )
+    if small := [name for name, size in shares.items() if size < 1]:
+        raise BadInput(f"the share of {small[0]!r} is less than 0.1%", "Use a larger share.")
     splits, first = {}, 0
     for name, size in shares.items():
         splits[name] = EntitySplit(columns, first, first + size, seed)
