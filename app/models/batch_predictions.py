@@ -22,6 +22,7 @@ from tondo.app.store.load_lock import load_lock
 from tondo.app.store.origins import Origin, marked_origins, origin_mark
 from tondo.app.store.retrieval import typed_file
 from tondo.app.store.storage_quota import StorageQuota
+from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.offline.outputs import (
@@ -32,6 +33,7 @@ from tondo.features.offline.outputs import (
     write_tables,
 )
 from tondo.features.offline.stored_review import stored_remarks
+from tondo.features.offline.text_constants import text_constant_remarks
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
@@ -134,7 +136,11 @@ def _write_predictions(
             rows = typed_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
         report = join_with(platform, advance)(plan, rows, joined, time_column=time_column)
         check_columns(pq.read_schema(joined).names, answer)
-        empty = empty_feature_remarks(plan, joined)
+        of_values = [
+            *bad_value_remarks(plan, report.bad_values, report.rows),
+            *empty_feature_remarks(plan, joined),
+            *text_constant_remarks(plan.views, lake, report.snapshots),
+        ]
         conflicts = list(stored_remarks((each.view for each in plan.views), lake, report.snapshots))
         target = folder / "predicted.parquet" if is_table else place
         count = _predict(platform, model, joined, target, advance)
@@ -154,7 +160,7 @@ def _write_predictions(
         "digest": model.digest,
         "run": run,
         "snapshots": dict(report.snapshots),
-        "remarks": [*remarks.texts(), *empty, *conflicts],
+        "remarks": [*remarks.texts(), *of_values, *conflicts],
     }
 
 

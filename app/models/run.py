@@ -42,7 +42,10 @@ from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result
 from tondo.app.platform.submitters import current_job
 from tondo.app.store.online import not_online
+from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.stored_review import stored_remarks
+from tondo.features.offline.text_constants import text_constant_remarks
+from tondo.features.offline.training_set import load_training_set, read_bad_values
 from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
@@ -191,9 +194,9 @@ class Run:
         digest = results.inputs_digest(model, inputs)
         if self.request.if_new and (same := results.version_from(self.platform, digest)):
             return results.nothing_new(model.family, same, self.request.run_id)
-        conflicts = self._conflicting_rows(inputs)
+        data_remarks = self._data_remarks(inputs)
         result = run_model(model, inputs, ports)
-        result = replace(result, remarks=(*result.remarks, *conflicts))
+        result = replace(result, remarks=(*result.remarks, *data_remarks))
         if self.request.search is not None:
             add_to_report(result.report)
         replaced = aliases_of(gallery.history(model.family)).get(CHAMPION)
@@ -206,13 +209,19 @@ class Run:
         data = results.registered(result, self.request.run_id, promoted)
         return data | {"toMaterialize": offline, "inputs": digest}
 
-    def _conflicting_rows(self, inputs: RunInputs) -> list[str]:
-        """Remarks on stored rows that contradict each other, behind the joined features."""
+    def _data_remarks(self, inputs: RunInputs) -> list[str]:
+        """Remarks on the joined features, and on the stored rows behind them."""
         if self.model.spine.served or self.recorded_inputs is not None:
             return []
         frame = frame_of(self.model.service, inputs.frames, inputs.plans)
-        views = (each.view for each in inputs.plans[self.model.service].views)
-        return list(stored_remarks(views, self.platform.lake(), frame.record["snapshots"]))
+        plan, lake = inputs.plans[self.model.service], self.platform.lake()
+        folder = self.platform.home.training_sets / frame.record["id"]
+        snapshots = frame.record["snapshots"]
+        return [
+            *bad_value_remarks(plan, read_bad_values(folder), load_training_set(folder).rows),
+            *text_constant_remarks(plan.views, lake, snapshots),
+            *stored_remarks((each.view for each in plan.views), lake, snapshots),
+        ]
 
     @property
     def _rows(self) -> RowSource:

@@ -15,18 +15,22 @@ from tondo.app.times import written
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
+from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.dated_spine import Dates, write_dated_spine
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.join import snapshots_as_of
+from tondo.features.offline.label_remarks import label_remarks
 from tondo.features.offline.labels import Label, with_label, write_labelled
 from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.splits import EntitySplit, Split, split_data
 from tondo.features.offline.stored_review import stored_remarks
+from tondo.features.offline.text_constants import text_constant_remarks
 from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,
     making,
+    read_bad_values,
     rebuild,
     training_sets,
 )
@@ -73,7 +77,11 @@ def join(
         "seconds": done.seconds,
         "snapshots": snapshots,
         "asOf": None if options.as_of is None else written(options.as_of),
-        "remarks": [*remarks.texts(), *_remarks_on(platform, plan, options, out, snapshots)],
+        "remarks": [
+            *remarks.texts(),
+            *bad_value_remarks(plan, done.bad_values, done.rows),
+            *_remarks_on(platform, plan, options, out, snapshots),
+        ],
     }
 
 
@@ -168,7 +176,8 @@ def create_set(
     record_origin(Path(training_set.folder), _origin_of(options.label))
     snapshots = {**read, **training_set.snapshots}
     of_result = _remarks_on(platform, plan, options, training_set.path, snapshots)
-    return {**set_data(training_set), "remarks": [*remarks.texts(), *of_result]}
+    bad = bad_value_remarks(plan, read_bad_values(Path(training_set.folder)), training_set.rows)
+    return {**set_data(training_set), "remarks": [*remarks.texts(), *bad, *of_result]}
 
 
 def _remarks_on(
@@ -185,6 +194,9 @@ def _remarks_on(
             "every time, even before it existed. Add a view of events, or pass the rows to join."
         )
     yield from empty_feature_remarks(plan, joined)
+    yield from text_constant_remarks(plan.views, platform.lake(), snapshots)
+    if options.label is not None:
+        yield from label_remarks(options.label, joined, platform.lake(), snapshots)
     labelled = plan if options.label is None else with_label(plan, options.label)
     yield from stored_remarks((each.view for each in labelled.views), platform.lake(), snapshots)
 

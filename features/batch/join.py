@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.view import counting, micros
+from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.kernel import AS_OF, AsOf, derive, features_as_of
 from tondo.features.dtypes import DType, as_dtype, to_arrow
 from tondo.features.errors import BadInput
@@ -23,10 +24,12 @@ def join_in_memory(
     spine: pa.Table,
     time_column: str,
     inclusive: bool = False,
+    bad: BadValues | None = None,
 ) -> pa.Table:
     """The spine's columns and rows, in order, then one column ``view__feature`` per output.
 
-    ``sources`` are the events by source name. Raises BadInput for a spine that does not fit.
+    ``sources`` are the events by source name. Errors and NaN are counted in ``bad``. Raises
+    BadInput for a spine that does not fit.
     """
     declared = {view.view.source.name: view.view.source for view in plan.views}
     events = {name: counting(sources[name], source) for name, source in declared.items()}
@@ -38,8 +41,10 @@ def join_in_memory(
         features = features_as_of(
             view, rows, keys, inclusive=inclusive, lag=plan.lag, known_from=known_from
         )
+        if bad is not None:
+            bad.count(view.role, features)
         stored[view.role] = stored_table(plan, view, features)
-    return assemble(plan, spine, time_column, stored)
+    return assemble(plan, spine, time_column, stored, bad)
 
 
 def key_table(view: ViewPlan, spine: pa.Table, time_column: str, lag: int) -> pa.Table:
@@ -88,11 +93,16 @@ def stored_table(plan: ServicePlan, view: ViewPlan, features: AsOf) -> pa.Table:
 
 
 def assemble(
-    plan: ServicePlan, spine: pa.Table, time_column: str, stored: Mapping[str, pa.Table]
+    plan: ServicePlan,
+    spine: pa.Table,
+    time_column: str,
+    stored: Mapping[str, pa.Table],
+    bad: BadValues | None = None,
 ) -> pa.Table:
     """Adds the features of views (by role, in the order of the spine) and of requests to a spine.
 
-    Raises BadInput if the spine already has a column with the name of a feature.
+    Errors and NaN of request views are counted in ``bad``. Raises BadInput if the spine already
+    has a column with the name of a feature.
     """
     features, errors = {}, {}
     for role, table in stored.items():
@@ -114,6 +124,9 @@ def assemble(
             if mask is not None:
                 own_errors[name] = errors[f"{request.view.name}:{name}"] = mask
             columns[f"@{name}"] = features[f"@{request.view.name}:{name}"] = values
+            if bad is not None:
+                masks = {} if mask is None else {name: mask}
+                bad.count(request.view.name, AsOf({name: values}, masks))
     for output in plan.outputs:
         if output.column in spine.column_names:
             raise BadInput(f"the spine already has a column {output.column!r}", "Rename it.")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from tondo.features.dtypes import DType
@@ -281,6 +281,20 @@ _SAFE_CASTS = frozenset({("int", "float"), ("bool", "int"), ("bool", "float"), (
 def can_fail(value: Typed) -> bool:
     """Whether the expression can have the state ``error`` for some values of its columns."""
     return _itself_can_fail(value) or any(can_fail(arg) for arg in value.args)
+
+
+def failure_causes(value: Typed) -> Iterator[str]:
+    """What can give the expression the state ``error``, in words; causes may repeat."""
+    for arg in value.args:
+        yield from failure_causes(arg)
+    node = value.node
+    if not (isinstance(node, Call) and _itself_can_fail(value)):
+        return
+    if node.op == "cast":
+        names = " or ".join(repr(name.removeprefix("@")) for name in node.names())
+        yield f"a value{f' from {names}' if names else ''} that cannot be cast to {value.dtype}"
+    else:
+        yield "an unknown time zone" if node.op == "in_zone" else "an integer beyond 64 bits"
 
 
 def _itself_can_fail(value: Typed) -> bool:

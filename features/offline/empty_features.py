@@ -47,6 +47,16 @@ def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
     ]
 
 
+def is_always_null(joined: Path, column: str) -> bool:
+    """Whether a join's result has rows, and a column is null in all of them."""
+    has_rows = False
+    for batch in _batches(joined, [column]):
+        if batch.column(column).null_count < batch.num_rows:
+            return False
+        has_rows = has_rows or batch.num_rows > 0
+    return has_rows
+
+
 def _is_empty(values: pa.Array, is_count: bool) -> bool:
     if values.null_count == len(values):
         return True

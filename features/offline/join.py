@@ -6,12 +6,13 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
 import pyarrow as pa
 
+from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.join import join_in_memory
 from tondo.features.joined import sources_behind
 from tondo.features.naming import is_lake_table
@@ -39,12 +40,13 @@ MOST_THREADS = 8
 
 @dataclass(frozen=True, slots=True)
 class JoinReport:
-    """What a join wrote, and the snapshot of every table that it read."""
+    """What a join wrote, the snapshot of every table that it read, and its errors and NaN."""
 
     out: str
     rows: int
     seconds: float
     snapshots: Mapping[str, int]
+    bad_values: BadValues = field(default_factory=BadValues)
 
 
 class Join(Protocol):
@@ -120,6 +122,7 @@ def run_join(
     started = time.monotonic()
     check_output(out)
     read = read_snapshots(plan, lake, snapshots)
+    bad = BadValues()
     with held(lake, read), ExitStack() as stack:
 
         def scratch() -> Place:
@@ -141,14 +144,15 @@ def run_join(
                 inclusive=inclusive,
                 snapshots=read,
                 outside=outside,
+                bad=bad,
             )
             starts = range(0, joined.num_rows or 1, PART_ROWS)
             count = write_tables(out, (joined.slice(start, PART_ROWS) for start in starts))
         else:
             buckets = bucket_count(max(events, _spine_rows(spine)), workers)
             job = Job(plan, time_column, inclusive, scratch(), buckets)
-            count = staged_join(job, spine, sources, out, run)
-    return JoinReport(str(out), count, time.monotonic() - started, read)
+            count = staged_join(job, spine, sources, out, run, bad)
+    return JoinReport(str(out), count, time.monotonic() - started, read, bad)
 
 
 def join_table(
@@ -160,10 +164,12 @@ def join_table(
     inclusive: bool = False,
     snapshots: Mapping[str, int] | None = None,
     outside: Mapping[str, EventFiles] | None = None,
+    bad: BadValues | None = None,
 ) -> pa.Table:
     """The same join in memory, for spines and sources that fit.
 
-    ``outside`` has the events that were already copied from elsewhere, by source.
+    ``outside`` has the events that were already copied from elsewhere, by source. Errors and NaN
+    are counted in ``bad``.
     """
     read, copies = read_snapshots(plan, lake, snapshots), outside or {}
     span = span_of(spine, plan, time_column, plan.lag)
@@ -174,7 +180,7 @@ def join_table(
         else:
             where = conditions_for(plan.views_of(name), span, inclusive)
             events[name] = events_of(source, lake, read).scan(read[source.table], columns, where)
-    return join_in_memory(plan, events, spine, time_column, inclusive)
+    return join_in_memory(plan, events, spine, time_column, inclusive, bad)
 
 
 def columns_read(plan: ServicePlan) -> dict[str, tuple[Source, list[str]]]:

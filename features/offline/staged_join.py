@@ -23,6 +23,7 @@ from typing import Protocol, TypeVar
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.join import assemble, key_table, stored_table
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.offline.buckets import bucket_of
@@ -75,10 +76,12 @@ def staged_join(
     sources: Mapping[str, EventFiles],
     out: Path,
     run: Runner,
+    bad: BadValues | None = None,
 ) -> int:
     """Joins a spine with the files of its sources and writes ``out``; returns the number of rows.
 
-    ``sources`` is by the source's name. Raises BadInput for a spine that does not fit the plan.
+    ``sources`` is by the source's name. Errors and NaN are counted in ``bad``. Raises BadInput
+    for a spine that does not fit the plan.
     """
     # If the tasks exchange their files over a storage, only this process has the spine's file and
     # the place of the output. A table would be sent with the task.
@@ -102,8 +105,10 @@ def staged_join(
         )
         for index, view in enumerate(job.plan.views)
     ]
-    run("join bucket", join_bucket, list(itertools.chain.from_iterable(ranges)))
-    run("finish part", partial(finish_part, job, ranges), parts)
+    of_views = run("join bucket", join_bucket, list(itertools.chain.from_iterable(ranges)))
+    of_requests = run("finish part", partial(finish_part, job, ranges), parts)
+    if bad is not None:
+        bad.update(*of_views, *of_requests)
 
     def write_output(path: Path) -> int:
         return write_tables(path, (read_place([job.finished_part(part)], 0) for part in parts))
@@ -147,7 +152,7 @@ def split_events(job: Job, work: EventChunk) -> list[int]:
     return write_split(path, events, place, job.buckets)
 
 
-def join_bucket(work: BucketRange) -> None:
+def join_bucket(work: BucketRange) -> BadValues:
     """Computes a view's features for the rows of one bucket, and splits them by part."""
     job, view = work.job, work.view
     spines = [read_place([job.keys_of_part(view, part)], work.bucket) for part in work.parts]
@@ -161,19 +166,24 @@ def join_bucket(work: BucketRange) -> None:
     starts = itertools.accumulate((table.num_rows for table in spines), initial=0)
     slices = (answers.slice(a, t.num_rows) for a, t in zip(starts, spines, strict=False))
     write_parts(work.result, slices)
+    bad = BadValues()
+    bad.count(view.role, features)
+    return bad
 
 
-def finish_part(job: Job, ranges: Sequence[Sequence[BucketRange]], part: int) -> None:
+def finish_part(job: Job, ranges: Sequence[Sequence[BucketRange]], part: int) -> BadValues:
     """Joins the features of all views to a part's rows and adds those of request views.
 
-    ``ranges`` are the tasks of stage 2, by view.
+    ``ranges`` are the tasks of stage 2, by view. Returns the bad values of the request views.
     """
     stored = {
         view.role: _in_order(_answers(part, of_view)).drop_columns([ROW])
         for view, of_view in zip(job.plan.views, ranges, strict=True)
     }
-    whole = assemble(job.plan, read_place([job.spine], part), job.time_column, stored)
+    bad = BadValues()
+    whole = assemble(job.plan, read_place([job.spine], part), job.time_column, stored, bad)
     write_parts(job.finished_part(part), [whole])
+    return bad
 
 
 def _answers(part: int, ranges: Sequence[BucketRange]) -> pa.Table:

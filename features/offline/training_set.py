@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -19,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.batch.bad_values import BadValues
 from tondo.features.boundary import boundary
 from tondo.features.clock import Clock, SystemClock
 from tondo.features.errors import Conflict, DamagedData, NotFound
@@ -36,6 +38,8 @@ from tondo.features.serial import canonical, from_data, to_data
 from tondo.features.subject import Subject
 
 RECORD, SPINE, DATA = "record.json", "spine.parquet", "data.parquet"
+_BAD_VALUES = "bad-values.json"
+"""Written only if there are any. It is apart from the record, whose fields are fixed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,6 +140,8 @@ def build_training_set(
             "created_at": (clock or SystemClock()).now(),
         }
         (new / RECORD).write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
+        if bad := report.bad_values:
+            (new / _BAD_VALUES).write_bytes(orjson.dumps({"errors": bad.errors, "nans": bad.nans}))
         try:
             os.replace(new, final)
         except OSError:
@@ -156,6 +162,18 @@ def load_training_set(folder: str | Path) -> TrainingSet:
         return TrainingSet(**{**data, "splits": splits, "folder": str(Path(folder).absolute())})
     except (orjson.JSONDecodeError, KeyError, TypeError, ValueError) as error:
         raise DamagedData(f"{path} is not the record of a training set: {error}", "") from None
+
+
+def read_bad_values(folder: Path) -> BadValues:
+    """The errors and NaN that the join of a training set counted. Raises DamagedData."""
+    path = folder / _BAD_VALUES
+    try:
+        counts = orjson.loads(path.read_bytes())
+        return BadValues(Counter(counts["errors"]), Counter(counts["nans"]))
+    except FileNotFoundError:
+        return BadValues()
+    except (orjson.JSONDecodeError, KeyError, TypeError) as error:
+        raise DamagedData(f"{path} is damaged: {error}", "Delete this file.") from None
 
 
 def training_sets(folder: str | Path) -> list[TrainingSet]:

@@ -57,11 +57,12 @@ def materialize(
     progress: Progress | None = None,
     run: Runner | None = None,
     scratch: Place | None = None,
+    inspect: Callable[[Iterator[Cell]], Iterator[Cell]] = iter,
 ) -> Materialized:
     """Writes the tail of everything available before ``cut`` (UTC µs) and publishes it.
 
     More events than fit into memory go through files in ``scratch``, and ``run`` runs the tasks for
-    them; by default one after the other.
+    them; by default one after the other. The cells pass through ``inspect`` before they are stored.
     ``start_heads`` is called between the two steps and returns when the stream's events since the
     cut are in the version's heads. Raises BadInput for a cut in the future, NotFound for a missing
     table, Conflict if another materialization of the view ran at the same time.
@@ -82,7 +83,7 @@ def materialize(
         with scratch_in(scratch) as folder:
             run = run or in_this_process(progress, job="materialize")
             cells = cells_before(view, lake, snapshot, cut, folder, run, progress)
-            keys = store.write_tail(version, cells)
+            keys = store.write_tail(version, inspect(cells))
         if start_heads is not None and partitions:
             start_heads(version)
         try:

@@ -1,0 +1,38 @@
+"""Counts the values that are errors or NaN, which a table of results does not point out."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.batch.kernel import AsOf
+
+
+@dataclass(frozen=True, slots=True)
+class BadValues:
+    """How many values of each ``view:feature`` have the state ``error``, and how many are NaN."""
+
+    errors: Counter[str] = field(default_factory=Counter)
+    nans: Counter[str] = field(default_factory=Counter)
+
+    def __bool__(self) -> bool:
+        return bool(self.errors or self.nans)
+
+    def count(self, view: str, features: AsOf) -> None:
+        """Adds the bad values among some features of a view."""
+        for name, mask in features.errors.items():
+            if errors := int(np.count_nonzero(mask)):
+                self.errors[f"{view}:{name}"] += errors
+        for name, values in features.columns.items():
+            if pa.types.is_floating(values.type) and (nans := pc.is_nan(values).true_count):
+                self.nans[f"{view}:{name}"] += nans
+
+    def update(self, *others: BadValues) -> None:
+        """Adds the counts of other rows or features."""
+        for other in others:
+            self.errors.update(other.errors)
+            self.nans.update(other.nans)

@@ -1,0 +1,99 @@
+"""Remarks on features that could not be computed or are NaN, with the causes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from tondo.features.aggregations import Aggregation
+from tondo.features.batch.bad_values import BadValues
+from tondo.features.dtypes import DType
+from tondo.features.language.derivation import read_features
+from tondo.features.language.expressions import Expr
+from tondo.features.language.types import failure_causes, typed
+from tondo.features.plan import ServicePlan, ViewPlan
+
+_MOST_NAMES = 5
+_LIMITS = {
+    "distinct": "more than 10,000 distinct values (approx_distinct has no limit)",
+    "histogram": "more than 1,000 distinct values in a histogram",
+}
+Causes = dict[str, tuple[str, ...]]
+"""What can make a value an error, by ``view:feature``."""
+
+
+def bad_value_remarks(plan: ServicePlan, bad: BadValues, rows: int) -> list[str]:
+    """Remarks on the outputs of a join of so many rows that are errors or NaN."""
+    outputs = [output.ref for output in plan.outputs]
+    errors = {ref: bad.errors[ref] for ref in outputs if bad.errors[ref]}
+    nans = {ref: bad.nans[ref] for ref in outputs if bad.nans[ref]}
+    total = f"{rows:,} row{'s' * (rows != 1)}"
+    remarks = error_remarks(_plan_causes(plan), errors, total) if errors else []
+    if nans:
+        remarks.append(
+            f"Some values are NaN: {_format_counts(nans, total)}. One NaN in the events makes a "
+            "sum, mean or extreme NaN, and fill_null() does not replace it. Load missing numbers "
+            'as nulls, or skip NaN with .where(col("x") == col("x")).'
+        )
+    return remarks
+
+
+def error_remarks(causes: Causes, errors: Mapping[str, int], total: str) -> list[str]:
+    """One remark for all features with the same causes. ``total`` is, for example, "9 rows"."""
+    groups: dict[tuple[str, ...], dict[str, int]] = {}
+    for ref, count in errors.items():
+        groups.setdefault(causes[ref], {})[ref] = count
+    return [
+        f"Some values could not be computed: {_format_counts(counts, total)}. "
+        f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. They are "
+        "null, even after fill_null(), and have the state error online. Correct the data, or "
+        "leave such events out with .where()."
+        for reasons, counts in groups.items()
+    ]
+
+
+def _format_counts(counts: Mapping[str, int], total: str) -> str:
+    largest = sorted(counts.items(), key=lambda item: -item[1])[:_MOST_NAMES]
+    text = ", ".join(f"{ref} in {count:,}" for ref, count in largest) + f" of {total}"
+    more = len(counts) - len(largest)
+    return f"{text}, and {more} more feature{'s' * (more > 1)}" if more else text
+
+
+def view_causes(view: ViewPlan) -> Causes:
+    """What can make each planned feature of a view an error; nothing for most features."""
+    columns = view.view.source.view_columns
+    causes = {
+        f"{view.role}:{name}": tuple(dict.fromkeys(_aggregation_causes(aggregation, columns)))
+        for name, aggregation in view.aggregations.items()
+    }
+    for name, expr in view.derived:
+        causes[f"{view.role}:{name}"] = _derived_causes(view.role, expr, view.schema, causes)
+    return causes
+
+
+def _plan_causes(plan: ServicePlan) -> Causes:
+    causes = {ref: each for view in plan.views for ref, each in view_causes(view).items()}
+    for request in plan.requests:
+        view = request.view.name
+        for name, expr in request.derived:
+            causes[f"{view}:{name}"] = _derived_causes(view, expr, request.schema, causes)
+    return causes
+
+
+def _aggregation_causes(aggregation: Aggregation, columns: Mapping[str, DType]) -> Iterator[str]:
+    for expr in aggregation.expressions():
+        yield from failure_causes(typed(expr, columns))
+    of = aggregation.of
+    if aggregation.kind == "sum" and of is not None and typed(of, columns).dtype == "int":
+        yield "an integer beyond 64 bits"
+    if aggregation.kind in _LIMITS:
+        yield _LIMITS[aggregation.kind]
+    if aggregation.group is not None:
+        yield f"more than 1,000 groups by {aggregation.group!r}"
+
+
+def _derived_causes(
+    view: str, expr: Expr, schema: Mapping[str, DType], causes: Causes
+) -> tuple[str, ...]:
+    refs = (read if ":" in read else f"{view}:{read}" for read in read_features(expr))
+    inherited = (cause for ref in refs for cause in causes.get(ref, ()))
+    return tuple(dict.fromkeys((*inherited, *failure_causes(typed(expr, schema)))))

@@ -1,0 +1,51 @@
+"""Remarks on the label of a join: values that conflict, and a label that no row has."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from tondo.features.durations import duration
+from tondo.features.errors import NotFound, Unavailable
+from tondo.features.offline.empty_features import is_always_null
+from tondo.features.offline.events import events_of
+from tondo.features.offline.labels import Label
+from tondo.features.offline.lake import Lake
+from tondo.features.offline.load_review import conflicts_in, read_in_time
+
+
+def label_remarks(
+    label: Label, joined: Path, lake: Lake, snapshots: Mapping[str, int]
+) -> Iterator[str]:
+    """What could mislead about the label in the result of a join."""
+    if is_always_null(joined, label.name):
+        happened = "" if label.is_id else "happen at the row's time or later, and "
+        yield (
+            f"The label is empty in every row. Its event must have the row's "
+            f"{', '.join(label.on)}, {happened}become known within {duration(label.horizon)} "
+            "after the row."
+        )
+        return
+    with suppress(NotFound, Unavailable):  # a table outside may have changed meanwhile
+        yield from _conflict_remarks(label, lake, snapshots[label.source.table])
+
+
+def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
+    """A remark if only their values decide which of several events is the label."""
+    source = replace(label.source, lateness=None)  # late events are labels too
+    order = (source.event_time, source.available_at, *filter(None, [source.sequence]))
+    names = list(dict.fromkeys((*label.on, *order)))
+    compared = [name for name in label.value.names() if name not in names]
+    if not compared:
+        return
+    read = partial(read_in_time, partial(events_of(source, lake).pieces, snapshot), source)
+    if count := conflicts_in(read, source, names, compared).ids:
+        yield (
+            f"{source.table} has labels with the same {', '.join(names)} that differ in "
+            f"{', '.join(compared)} ({count:,} case{'s' * (count > 1)}). The "
+            f"{'largest' if label.is_id else 'smallest'} value is used. Correct the rows, or name "
+            "a column that orders them with sequence= in the source."
+        )

@@ -1,0 +1,46 @@
+"""Counts the entities whose features have the state ``error`` when a view is materialized."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+from tondo.features.algebra.state import NEVER, OpenCell
+from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.definitions import FeatureView
+from tondo.features.offline.bad_value_remarks import error_remarks, view_causes
+from tondo.features.online.cache import Entry
+from tondo.features.online.served import NOWHERE
+from tondo.features.online.store import Cell
+from tondo.features.online.views import ViewReader
+from tondo.features.plan import ViewPlan
+
+
+class CellErrors:
+    """The errors in a view's cells as of ``cut`` (UTC µs). Only features that can fail are read."""
+
+    def __init__(self, view: FeatureView, cut: int) -> None:
+        keys = view.entity.keys
+        self._causes = view_causes(ViewPlan.of(view.name, view, keys, tuple(view.features)))
+        fallible = tuple(name for name in view.features if self._causes[f"{view.name}:{name}"])
+        self._plan, self._cut = ViewPlan.of(view.name, view, keys, fallible), cut
+        self._errors, self._entities = Counter[str](), 0
+
+    def count(self, cells: Iterable[Cell]) -> Iterator[Cell]:
+        """Yields the cells unchanged, and counts their errors."""
+        if not self._plan.features:
+            yield from cells
+            return
+        reader, slots = ViewReader(self._plan), ViewAlgebra(self._plan.view).slots
+        for cell in cells:
+            entry = Entry((OpenCell(slots, cell[1]),), NOWHERE, NEVER, NEVER, self._cut)
+            for name, value in zip(reader.names, reader.values(entry, self._cut), strict=True):
+                if value[1] == "error":
+                    self._errors[f"{self._plan.role}:{name}"] += 1
+            self._entities += 1
+            yield cell
+
+    def remarks(self) -> list[str]:
+        """Remarks on the errors that were counted, with their causes."""
+        total = f"{self._entities:,} {'entity' if self._entities == 1 else 'entities'}"
+        return error_remarks(self._causes, self._errors, total)
