@@ -24,9 +24,7 @@ from tondo.app.store import online, outage_snapshots, retrieval, statistics
 from tondo.app.store.features import given_row, put_in, request_row
 from tondo.app.store.previews import preview_file
 from tondo.app.times import read_as_of, read_duration, read_moment, read_span
-from tondo.features import FeatureView
 from tondo.features.library import Library
-from tondo.features.offline.column_history import missing_history
 from tondo.features.offline.dated_spine import Dates
 from tondo.features.offline.ingest import ALL_TIME
 from tondo.features.offline.labels import Label
@@ -215,7 +213,7 @@ def join(platform: Platform, who: Identity, request: Join, advance: Advance, out
     """Joins rows with features as of their times; the result is a file."""
     with usage():
         plan, rows = _joined(platform, who, request)
-    return _with_history(platform, plan, retrieval.join(platform, plan, rows, Path(out), advance))
+    return retrieval.join(platform, plan, rows, Path(out), advance)
 
 
 @operation("POST", "/sets", Role.DEVELOPER, Scope.CHOSEN)
@@ -228,14 +226,7 @@ def create_set(platform: Platform, who: Identity, request: NewSet, advance: Adva
         splits = _splits(tuple(plan.key_columns), request)
     created = retrieval.create_set(platform, plan, rows, splits, advance)
     mark_set(platform, who, created["id"])
-    return _with_history(platform, plan, created)
-
-
-def _with_history(platform: Platform, plan: ServicePlan, result: Data) -> Data:
-    """The result of a join, with remarks on columns that stored rows lack."""
-    lake = platform.lake()
-    remarks = (text for v in plan.views for text in missing_history(v.view, lake, v.aggregations))
-    return {**result, "remarks": [*result["remarks"], *dict.fromkeys(remarks)]}
+    return created
 
 
 @operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
@@ -249,12 +240,7 @@ def rebuild_set(platform: Platform, who: Identity, id: str, advance: Advance, ou
 def materialize(platform: Platform, view: str, request: Until, advance: Advance) -> Data:
     """Loads a view's history into the online store."""
     until = end_of(platform, request.until) if request.until else None
-    done = online.bring_online(platform, view, until, advance)
-    name, _, fingerprint = done["view"].partition("@")
-    loaded = platform.library().meaning(name, fingerprint)
-    gaps = missing_history(loaded, platform.lake()) if isinstance(loaded, FeatureView) else ()
-    remarks = [*done.get("remarks", ()), *gaps]
-    return done | ({"remarks": remarks} if remarks else {})
+    return online.bring_online(platform, view, until, advance)
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)

@@ -15,6 +15,7 @@ from tondo.app.control.visibility import Visibility
 from tondo.app.errors import NotFound
 from tondo.app.platform.compose import Platform
 from tondo.features.definitions import FeatureView
+from tondo.features.errors import TondoError
 
 Data = dict[str, Any]
 
@@ -34,6 +35,9 @@ def with_history_notes(platform: Platform, resources: Sequence[Resource], planne
             tables = set(platform.tables()) if tables is None else tables
             if isinstance(view, FeatureView) and view.source.table in tables:
                 notes += _notes(platform, view)
+            elif isinstance(view, FeatureView) and view.source.at and view.source.schema:
+                with suppress(TondoError, ModuleNotFoundError):  # its readers report these
+                    notes += _notes(platform, view)
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
     warnings = [*planned["warnings"], *_replacement_warnings(platform, resources)]
     return {**planned, "changes": changes, "warnings": warnings}

@@ -16,6 +16,7 @@ from tondo.app.platform.compose import Platform
 from tondo.app.store.large_work import ingest_files
 from tondo.app.store.load_lock import id_lock, load_lock
 from tondo.app.store.online import outdated_views, to_materialize
+from tondo.app.store.shared_tables import other_readers
 from tondo.app.store.storage_quota import StorageQuota
 from tondo.app.store.stream_ingest import ingest_stream
 from tondo.app.store.syncing import plan_sync
@@ -27,6 +28,7 @@ from tondo.features.language.expressions import fits
 from tondo.features.language.values import checked_value
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
+from tondo.features.offline.column_history import missing_ids
 from tondo.features.offline.comparison import reload_remarks
 from tondo.features.offline.empty_facts import kept_value_remarks
 from tondo.features.offline.ingest import (
@@ -102,12 +104,14 @@ def put_in(
             elif span is None:
                 report = ingest_files(platform, source, files, again=again, **options)
             else:
+                options["readers"] = other_readers(platform, source)
                 report = replace_range(platform.lake(), source, files, span, **options)
     done = _ingested(report, source)
     done["remarks"] += [*remarks, *_reviewed(platform, library, source, report, span, again)]
     views = [] if done["nothingToDo"] else to_materialize(platform, library, source)
-    if sync:
+    if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)
+    if sync:
         done["replacedAll"] = span == ALL_TIME
     return done | ({"toMaterialize": views} if views else {})
 
@@ -152,6 +156,7 @@ def _reviewed(
         read = added_rows(lake, source.table, before, report.snapshot, where)
         stored = with_table_schema(source, lake)
         remarks = list(review(read, stored, views))
+        remarks += missing_ids(stored, lake, report.snapshot)
         flag = stored.before_image
         if flag and any(pc.any(rows[flag]).as_py() for rows in read([flag])):
             whole = added_rows(lake, source.table, None, report.snapshot)
@@ -235,8 +240,9 @@ def _plain(value: Any) -> Any:
 def _ingested(done: IngestReport, source: Source) -> Data:
     doubled = (
         f"{done.doubled:,} of these rows were in {done.table} already and now count twice. If they "
-        "are the same events, name what identifies one: event_id= in the source. To keep only "
-        f"the rows of these files: tondo features ingest {source.name} FILE --replace all"
+        "are the same events, name what identifies one: event_id= in the source. If that column is "
+        "new, also replace the stored rows, which have no id. To keep only the rows of these "
+        f"files: tondo features ingest {source.name} FILE --replace all"
     )
     return {
         "table": done.table,

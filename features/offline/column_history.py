@@ -1,48 +1,165 @@
-"""Finds columns that a view reads but that the stored rows lack, as after a rename."""
+"""Finds stored rows that lack columns which a view reads, as after a rename."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from dataclasses import dataclass
 from typing import Any
 
-from tondo.features.aggregations import Aggregation
+import pyarrow as pa
+
 from tondo.features.definitions import FeatureView
-from tondo.features.offline.lake import Lake
+from tondo.features.offline.lake import Lake, TableInfo
+from tondo.features.offline.loaded_files import unfilled_columns
+from tondo.features.offline.null_counts import NullCounts
+from tondo.features.outside.table import open_outside
+from tondo.features.sources import Source
 
 
-def missing_history(
-    view: FeatureView, lake: Lake, aggregations: Mapping[str, Aggregation] | None = None
-) -> Iterator[str]:
-    """A sentence for each column that has no values, or that was added after rows were stored.
+def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) -> Iterator[str]:
+    """Remarks on the rows that a view leaves out or misreads because they lack a column.
 
-    ``aggregations`` are those to look at, by default all. Only file statistics are read.
+    ``snapshot`` is by default the latest. Of a lake table, only file statistics are read.
     """
-    source, table = view.source, view.source.table
-    if source.at is not None or not hasattr(lake, "fill_counts") or table not in lake.tables():
-        return
-    rows = lake.describe(table).rows
-    aggregations = view.aggregations if aggregations is None else aggregations
-    columns = [name for name in view.columns_read(aggregations) if name not in source.joined]
-    iceberg: Any = lake
-    for name, (older, empty) in iceberg.fill_counts(table, columns).items() if rows else ():
-        readers = [n for n, each in aggregations.items() if name in each.columns()]
-        if name in (source.sequence, *source.id_columns, source.before_image) and not readers:
-            continue
-        features = ", ".join(f"{view.name}:{feature}" for feature in readers or ["*"])
-        if empty == rows:
+    source = view.source
+    columns = [name for name in view.columns_read() if name not in source.joined]
+    if source.at is not None:
+        outside = open_outside(source)
+        snapshot = outside.latest() if snapshot is None else snapshot
+        required = [*dict.fromkeys((*_times(source), *view.entity.keys, *source.id_columns))]
+        yield from _Gaps(view, outside.null_counts(snapshot, required, columns)).remarks()
+    elif table := _table_with_rows(source, lake, snapshot):
+        iceberg: Any = lake
+        counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
+        yield from _Gaps(view, counts, table).remarks()
+
+
+def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
+    """A remark if rows of a lake table have no event id, so that no load can recognize them."""
+    if source.id_columns and _table_with_rows(source, lake, snapshot):
+        iceberg: Any = lake
+        columns = [*_times(source), *source.id_columns]
+        counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
+        yield from _id_remarks(source, counts)
+
+
+def _table_with_rows(source: Source, lake: Lake, snapshot: int | None) -> TableInfo | None:
+    if snapshot == 0 or not hasattr(lake, "null_counts") or source.table not in lake.tables():
+        return None
+    table = lake.describe(source.table)
+    return table if table.rows else None
+
+
+@dataclass(frozen=True, slots=True)
+class _Gaps:
+    """The nulls in the columns of a view. ``table`` is None for a table outside the lake."""
+
+    view: FeatureView
+    counts: NullCounts
+    table: TableInfo | None = None
+
+    def remarks(self) -> Iterator[str]:
+        view, source = self.view, self.view.source
+        required = dict.fromkeys((*_times(source), *view.entity.keys))
+        for name in required:
+            yield from self._left_out(name)
+        yield from _id_remarks(source, self.counts)
+        yield from self._unordered()
+        yield from self._unflagged()
+        for name in view.columns_read():
+            readers = [n for n, each in view.aggregations.items() if name in each.columns()]
+            is_marker = name in (source.sequence, *source.id_columns, source.before_image)
+            if name not in required and (readers or not is_marker):
+                features = ", ".join(f"{view.name}:{feature}" for feature in readers or ["*"])
+                yield from self._without_values(name, features)
+
+    def _left_out(self, name: str) -> Iterator[str]:
+        source, count = self.view.source, self.counts.nulls[name]
+        if count and count == self.counts.rows:
+            yield self._no_history(name, f"{self.view.name}:*")
+        elif count:
+            # Some events have no key by nature, such as the orders of guests.
+            is_fault = name in _times(source) or self._never_loaded(name)
             yield (
-                f"no row of {table} has a value in the column {name!r}, so {features} has no "
-                f"history. If the column was renamed, keep its old name in the source, or "
-                f"{_reload(view)}"
+                f"{_share(source, self.counts, count)} no value in {name!r}, so "
+                f"{self.view.name}:* leaves them out"
+                + (f". To include them, {self._remedy}" if is_fault else "")
             )
-        elif older:
+
+    def _without_values(self, name: str, features: str) -> Iterator[str]:
+        counts, table = self.counts, self.view.source.table
+        if counts.rows and counts.empty[name] == counts.rows:
+            yield self._no_history(name, features)
+        elif count := self._never_loaded(name):
+            when = "before it had" if count == counts.absent[name] else "without"
             yield (
-                f"{older:,} of the {rows:,} rows of {table} were stored before it had the column "
-                f"{name!r}, so {features} has no values from them. To fill it, {_reload(view)}"
+                f"{count:,} of the {counts.rows:,} rows of {table} were stored {when} the column "
+                f"{name!r}, so {features} has no values from them. To fill it, {self._remedy}"
+            )
+
+    def _unordered(self) -> Iterator[str]:
+        source = self.view.source
+        has_order = any(a.kind in ("first", "last") for a in self.view.aggregations.values())
+        if source.sequence and has_order and (count := self._never_loaded(source.sequence)):
+            yield (
+                f"{_share(source, self.counts, count)} no value in {source.sequence!r} "
+                f"(sequence=), so first() and last() in {self.view.name} order them by value "
+                f"where times are equal. To fill it, {self._remedy}"
+            )
+
+    def _unflagged(self) -> Iterator[str]:
+        """Rows from before the flag are ordinary ones, unless it had another name then."""
+        source = self.view.source
+        flag = source.before_image
+        if flag is None or not (count := self._never_loaded(flag)):
+            return
+        if self.table is None or any(
+            column.type == pa.bool_() and column.name != flag for column in self.table.schema
+        ):
+            yield (
+                f"{_share(source, self.counts, count)} no value in {flag!r} (before_image=), so "
+                f"none of them cancels an earlier row. If some should, {self._remedy}"
+            )
+
+    def _no_history(self, name: str, features: str) -> str:
+        return (
+            f"no row of {self.view.source.table} has a value in the column {name!r}, so {features} "
+            f"has no history. If the column was renamed, keep its old name in the source, or "
+            f"{self._remedy}"
+        )
+
+    def _never_loaded(self, name: str) -> int:
+        """The rows that were stored without a column, as opposed to with a null in it."""
+        is_unfilled = self.table is not None and name in unfilled_columns(self.table)
+        return (self.counts.empty if is_unfilled else self.counts.absent)[name]
+
+    @property
+    def _remedy(self) -> str:
+        return _remedy(self.view.source, self.counts)
+
+
+def _id_remarks(source: Source, counts: NullCounts) -> Iterator[str]:
+    for name in source.id_columns:
+        if name not in _times(source) and (count := counts.nulls[name]):
+            yield (
+                f"{_share(source, counts, count)} no value in {name!r} (event_id=), so another "
+                f"copy of such an event counts twice. To give them ids, {_remedy(source, counts)}"
             )
 
 
-def _reload(view: FeatureView) -> str:
-    command = f"tondo features ingest {view.source.name} FILE"
-    option = "--again" if view.source.has_facts else "--replace FROM/UNTIL"
-    return f"load the rows again: {command} {option}"
+def _times(source: Source) -> tuple[str, str]:
+    return source.event_time, source.available_at
+
+
+def _share(source: Source, counts: NullCounts, count: int) -> str:
+    verb = "has" if count == 1 else "have"
+    return f"{count:,} of the {counts.rows:,} rows of {source.table} {verb}"
+
+
+def _remedy(source: Source, counts: NullCounts) -> str:
+    if source.at is not None:
+        return "fill the column in that table"
+    command = f"tondo features ingest {source.name} FILE --replace"
+    if source.has_facts or counts.nulls[source.event_time]:  # no range has rows without a time
+        return f"load all rows again: {command} all"
+    return f"load the rows again: {command} FROM/UNTIL"

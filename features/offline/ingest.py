@@ -30,14 +30,23 @@ from tondo.features.offline.lake import (
     TableSpec,
     source_table,
 )
-from tondo.features.offline.loaded_files import Skipped, files_to_skip, marks_after, marks_of_only
+from tondo.features.offline.loaded_files import (
+    Skipped,
+    files_to_skip,
+    marks_after,
+    marks_of_only,
+    undeclared_columns,
+)
 from tondo.features.offline.open_schema import Needed, with_open_schema
 from tondo.features.offline.replacing import (
+    erased_values,
     losses,
     refuse_emptying,
+    refuse_erasing,
     refuse_reviving,
     rows_by_day,
     utc_day_remarks,
+    value_counts,
 )
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.reading.column import Remarks
@@ -246,7 +255,7 @@ def open_intake(
         left_out=left_out,
         is_first=not table.rows,
         remarks=skip.remarks,
-        marks=marks_after(table, format),
+        marks=marks_after(table, source, format),
     )
 
 
@@ -452,12 +461,14 @@ def replace_range(
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
     needed: Needed | None = None,
+    readers: Mapping[str, str] | None = None,
 ) -> IngestReport:
     """Replaces all rows of the source's table in a range with those of the files.
 
     Makes one snapshot; repeating it gives the same rows. Raises the same errors as ``ingest``, and
-    BadInput for a row outside the range, if rejected rows would leave a day empty, or if a
-    duplicate outside the range would begin to count. The table is then unchanged.
+    BadInput for a row outside the range, if rejected rows would leave a day empty, if a
+    duplicate outside the range would begin to count, or if the files lack a column that has values
+    and other ``readers`` (in words, by column). The table is then unchanged.
     """
     if source.has_facts and span != ALL_TIME:
         raise BadInput(
@@ -470,8 +481,13 @@ def replace_range(
     now = (clock or SystemClock()).now()
     screen = Screen(source, now + future_tolerance, future_tolerance, first=True)
     time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
-    old_days = rows_by_day(rows[time] for rows in table.pieces(table.latest(), [time], old))
-    new_days = Counter[int]()
+    lacking = _lacking_columns(lake, intake)
+    old_days, new_days = Counter[int](), Counter[int]()
+    old_values, new_values, old_rows = Counter[str](), Counter[str](), 0
+    for piece in table.pieces(table.latest(), [*dict.fromkeys([time, *lacking])], old):
+        old_days.update(rows_by_day([piece[time]]))
+        old_values.update(value_counts(piece, lacking))
+        old_rows += piece.num_rows
     format = (format or Format()).over(source.format)
     about_day = tuple(utc_day_remarks(span, format.zone))
 
@@ -480,11 +496,12 @@ def replace_range(
         rivals = []
         for rows in _within(source, span, typed_pieces(intake, screen, progress), about_day):
             new_days.update(rows_by_day([rows[time]]))
+            new_values.update(value_counts(rows, lacking))
             if source.event_id:
                 rivals.append(rows.filter(pa.array(is_elsewhere(rows))))
                 screen.counts["elsewhere"] += rivals[-1].num_rows
             yield rows
-        if span == ALL_TIME and old_days and not new_days:
+        if span == ALL_TIME and old_rows and not new_days:
             raise BadInput(
                 f"replacing would leave {source.table} empty: the files have no valid rows",
                 "Nothing was changed. See how they are read with: tondo features preview FILE",
@@ -492,6 +509,8 @@ def replace_range(
         reasons = Counter(why for letters in screen.dead for why in letters[REASON].to_pylist())
         if not source.has_facts:
             refuse_emptying(old_days, new_days, (each[time] for each in screen.dead), reasons)
+        if new_days:  # otherwise whole rows are removed on purpose
+            refuse_erasing(source, old_values, new_values, readers or {})
         if source.event_id:
             refuse_reviving(table, source, old, span, is_elsewhere, rivals)
 
@@ -499,16 +518,28 @@ def replace_range(
         rows = _then_letters(lake, intake, screen, checked(known))
         summary = {**intake.marks, REPLACED: str(now)}
         if span == ALL_TIME:
-            summary |= marks_of_only(lake.describe(source.table), intake.digests, format)
+            summary |= marks_of_only(lake.describe(source.table), source, intake.digests, format)
         result = lake.replace(source.table, old, rows, digest=intake.digest, summary=summary)
     report = intake.report(screen.counts, result.snapshot or lake.describe(source.table).snapshot)
     remarks = (
         *report.remarks,
         *about_day,
         *(() if source.has_facts else losses(source.table, old_days, new_days)),
+        *(erased_values(source.table, old_values, new_values) if new_days else ()),
         *_elsewhere(source, screen.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)
+
+
+def _lacking_columns(lake: Lake, intake: Intake) -> list[str]:
+    """The columns of the table that the source does not have, or one of the files."""
+    source = intake.source
+    omitted = [
+        name
+        for name in source.given_columns
+        if any(name not in rows.names and name not in rows.file.folders for rows in intake.todo)
+    ]
+    return [*undeclared_columns(lake.describe(source.table), source), *omitted]
 
 
 def within(source: Source, span: Range) -> list[Condition]:

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
-from tondo.features.offline.lake import CONTENT, MARK, Lake, TableInfo
+from tondo.features.offline.lake import CONTENT, MARK, OFFSET, PARTITION, Lake, TableInfo
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
 
@@ -17,6 +17,8 @@ _PREFIX = slice(len(CONTENT), len(CONTENT) + 16)
 """The part of a digest that is kept under that key, which every later snapshot repeats."""
 _FORMATS = f"{MARK}formats"
 """The summary key for digests of the reading options that the stored rows were loaded with."""
+_UNFILLED = f"{MARK}unfilled"
+"""The summary key for the table's columns that the source of some load did not have."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,16 +73,34 @@ def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: boo
         )
 
 
-def marks_after(table: TableInfo, format: Format) -> dict[str, str]:
+def marks_after(table: TableInfo, source: Source, format: Format) -> dict[str, str]:
     """The summary entries for a load that adds to a table."""
     formats = {*table.summary.get(_FORMATS, "").split(), _format_digest(format)}
-    return {_FORMATS: " ".join(sorted(formats))}
+    unfilled = {*unfilled_columns(table), *undeclared_columns(table, source)}
+    return {_FORMATS: " ".join(sorted(formats)), **_unfilled_mark(table, unfilled)}
 
 
-def marks_of_only(table: TableInfo, digests: Iterable[str], format: Format) -> dict[str, str]:
+def marks_of_only(
+    table: TableInfo, source: Source, digests: Iterable[str], format: Format
+) -> dict[str, str]:
     """The summary entries for a load after which a table has only the files with these digests."""
     others = sorted(one[_PREFIX] for one in file_digests(table.digests) - {*digests})
-    return {_SUPERSEDED: " ".join(others) or "-", _FORMATS: _format_digest(format)}
+    marks = {_SUPERSEDED: " ".join(others) or "-", _FORMATS: _format_digest(format)}
+    return marks | _unfilled_mark(table, {*undeclared_columns(table, source)})
+
+
+def undeclared_columns(table: TableInfo, source: Source) -> list[str]:
+    """The columns of a table that are null in all rows that a source loads."""
+    return [n for n in table.schema.names if n not in (*source.columns, PARTITION, OFFSET)]
+
+
+def unfilled_columns(table: TableInfo) -> list[str]:
+    """The columns that some load left null because its source did not have them."""
+    return list(json.loads(table.summary.get(_UNFILLED, "[]")))
+
+
+def _unfilled_mark(table: TableInfo, columns: Set[str]) -> dict[str, str]:
+    return {_UNFILLED: json.dumps(sorted(columns))} if columns or _UNFILLED in table.summary else {}
 
 
 def _format_digest(format: Format) -> str:

@@ -52,6 +52,41 @@ def refuse_emptying(
         )
 
 
+def value_counts(rows: pa.Table, columns: Sequence[str]) -> dict[str, int]:
+    """How many rows have a value in each of the columns."""
+    present = (name for name in columns if name in rows.column_names)
+    return {name: rows.num_rows - rows[name].null_count for name in present}
+
+
+def refuse_erasing(
+    source: Source, old: Counter[str], new: Counter[str], readers: Mapping[str, str]
+) -> None:
+    """Raises BadInput if the new rows have no values in place of those that other sources read.
+
+    ``old`` and ``new`` count the values in the columns that the files lack.
+    """
+    erased = [name for name in +old if not new[name] and name in readers]
+    if not erased:
+        return
+    columns = "; ".join(f"{name!r} ({old[name]:,}, read by {readers[name]})" for name in erased)
+    undeclared = ", ".join(repr(name) for name in erased if name not in source.columns)
+    declare = f" and {undeclared} to the schema of {source.name}" if undeclared else ""
+    raise BadInput(
+        f"replacing would erase values in columns that the new rows lack: {columns}",
+        f"Nothing was changed. Add the columns to the files{declare}, or replace the rows through "
+        "a source that has all columns. To erase the values, leave the added columns empty.",
+    )
+
+
+def erased_values(table: str, old: Counter[str], new: Counter[str]) -> Iterator[str]:
+    """Remarks on the columns that files lack, and that have fewer values after a replacement."""
+    for name in old - new:
+        yield (
+            f"{table} now has fewer values in {name!r}, which new rows lack: {new[name]:,} instead "
+            f"of {old[name]:,} in the replaced range"
+        )
+
+
 def refuse_reviving(
     table: LakeEvents,
     source: Source,

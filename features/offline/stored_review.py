@@ -1,6 +1,6 @@
-"""Finds stored rows that contradict each other, which no single load could have noticed.
+"""Finds stored rows that lack columns or contradict each other, which no load could have noticed.
 
-They arise in tables outside the lake, and when a source gets an ``event_id`` after its rows.
+They arise in tables outside the lake, and when a source's definition changes after its rows.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import micros
 from tondo.features.definitions import FeatureView
-from tondo.features.errors import NotFound, Unavailable
+from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
+from tondo.features.offline.column_history import missing_history
 from tondo.features.offline.events import events_of
 from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete
 from tondo.features.offline.lake import Lake
@@ -34,17 +35,22 @@ def stored_remarks(
     by_source: dict[str, list[FeatureView]] = {}
     for view in views:
         for each in (view, *(joined.view for joined in view.source.joined_views)):
-            if each.source.id_columns or each.source.before_image:
-                by_source.setdefault(each.source.name, []).append(each)
+            readers = by_source.setdefault(each.source.name, [])
+            readers += [each] * (each not in readers)
     for readers in by_source.values():
         source = readers[0].source
+        snapshot = (snapshots or {}).get(source.table)
         try:
-            table, snapshot = events_of(source, lake), (snapshots or {}).get(source.table)
-            read = partial(table.pieces, table.latest() if snapshot is None else snapshot)
-            yield from _conflict_remarks(read, source, readers)
-            yield from before_image_remarks(read, source, readers)
-        except (NotFound, Unavailable) as error:  # a table outside may have changed meanwhile
-            yield f"the rows of {source.name} could not be checked for conflicts: {error.what}"
+            gaps = (text for view in readers for text in missing_history(view, lake, snapshot))
+            yield from dict.fromkeys(gaps)
+            if source.id_columns or source.before_image:
+                table = events_of(source, lake)
+                read = partial(table.pieces, table.latest() if snapshot is None else snapshot)
+                yield from _conflict_remarks(read, source, readers)
+                yield from before_image_remarks(read, source, readers)
+        except (BadInput, Conflict, NotFound, Unavailable) as error:
+            # A table outside may have changed meanwhile, or have bad rows that were not needed.
+            yield f"the rows of {source.name} could not be checked: {error.what}"
 
 
 def _conflict_remarks(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:

@@ -12,7 +12,16 @@ from deltalake.exceptions import DeltaError, TableNotFoundError
 
 from tondo.features.errors import NotFound
 from tondo.features.offline.lake import Condition
-from tondo.features.outside.table import OutsideTable, Shape, Types, reaching, select
+from tondo.features.offline.null_counts import NullCounts
+from tondo.features.outside.table import (
+    OutsideTable,
+    Shape,
+    Types,
+    count_query,
+    reaching,
+    read_counts,
+    select,
+)
 
 _HINT = "Check the address, and the credentials in the environment."
 
@@ -52,6 +61,18 @@ class DeltaEvents(OutsideTable):
                 if "not found" in str(error):  # its files are, but not its log
                     raise self._gone(snapshot) from error
                 raise
+
+    def null_counts(
+        self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
+    ) -> NullCounts:
+        """The nulls in some columns, counted by the table's engine."""
+        table = self._table(snapshot)
+        shape = Shape.of(self.source, pa.schema(table.schema()))
+        if not shape.keeps_nulls(columns):
+            return super().null_counts(snapshot, columns)
+        with reaching(self.address, _HINT, DeltaError, pa.ArrowInvalid):
+            answer = QueryBuilder().register("t", table).execute(count_query(shape, columns, "t"))
+            return read_counts(pa.RecordBatchReader.from_stream(answer).read_all(), columns)
 
     def _table(self, version: int | None) -> DeltaTable:
         is_plain = os.environ.get("AWS_ENDPOINT_URL", "").startswith("http://")

@@ -17,6 +17,7 @@ from tondo.features.errors import NotFound
 from tondo.features.offline.iceberg.catalogs import HINT, catalog_called, storage_properties
 from tondo.features.offline.iceberg.tables import pushed
 from tondo.features.offline.lake import Condition
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Iceberg
 from tondo.features.outside.table import OutsideTable, Shape, Types, reaching
 from tondo.features.sources import Source
@@ -59,6 +60,29 @@ class IcebergEvents(OutsideTable):
             for task in table.scan(row_filter=chosen, snapshot_id=snapshot).plan_files():
                 for batch in scan.to_record_batches([task]):
                     yield shape.typed(batch, types)
+
+    def null_counts(
+        self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
+    ) -> NullCounts:
+        """The nulls in some columns, from the statistics of the data files if these are exact."""
+        if snapshot == 0:
+            return NullCounts()
+        table = self._table()
+        fields = {field.name: field for field in _fields(table, snapshot)}
+        schema = schema_to_pyarrow(Schema(*fields.values()), include_field_ids=False)
+        shape = Shape.of(self.source, schema)
+        with reaching(self.address, HINT, Exception):
+            tasks = list(table.scan(snapshot_id=snapshot).plan_files())
+        if not shape.keeps_nulls(columns) or any(task.delete_files for task in tasks):
+            return super().null_counts(snapshot, columns)
+        counts = NullCounts(sum(task.file.record_count for task in tasks))
+        for name in columns:
+            field_id = fields[shape.names[name]].field_id
+            nulls = [(task.file.null_value_counts or {}).get(field_id) for task in tasks]
+            if None in nulls:
+                return super().null_counts(snapshot, columns)
+            counts.nulls[name] = sum(filter(None, nulls))
+        return counts
 
     def _table(self) -> Table:
         place = self._place

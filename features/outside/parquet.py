@@ -17,11 +17,13 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.dataset as ds
+import pyarrow.parquet as pq
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem, S3FileSystem
 
 from tondo.features.errors import NotFound
 from tondo.features.frozen import FrozenMap
 from tondo.features.offline.lake import Condition, expression, matching
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import OutsideTable, Shape, Types, reaching
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import Remarks
@@ -61,6 +63,32 @@ class ParquetEvents(OutsideTable):
                 with reaching(self.address, _HINT, pa.ArrowInvalid):
                     rows = TypedRows.of(file, types, self.source.format)
                     yield from rows.tables(self._groups(rows, where))
+
+    def null_counts(
+        self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
+    ) -> NullCounts:
+        """The nulls in some columns, from the footers of the files where these have them."""
+        counts = NullCounts()
+        for file in map(self._file, self._until(snapshot)):
+            with reaching(self.address, _HINT, pa.ArrowInvalid):
+                footer = pq.read_metadata(file.path.as_posix(), filesystem=file.storage)
+                shape = Shape.of(self.source, footer.schema.to_arrow_schema())
+                counts.rows += footer.num_rows
+                unknown = {}
+                for name in dict.fromkeys([*columns, *others]):
+                    if name not in shape.names:
+                        if file.folders.get(name) is None:
+                            counts.add_absent(name, footer.num_rows)
+                    elif name in columns:
+                        nulls = _footer_nulls(footer, shape.names[name])
+                        if nulls is not None and shape.keeps_nulls([name]):
+                            counts.nulls[name] += nulls
+                        else:
+                            unknown[name] = self.source.columns[name]
+                if unknown:
+                    for rows in TypedRows.of(file, unknown, self.source.format).tables():
+                        counts.add_nulls(rows)
+        return counts
 
     def _matches(self, file: DataFile, where: Sequence[Condition]) -> bool:
         """Whether the values in the names of its folders match."""
@@ -127,6 +155,18 @@ class ParquetEvents(OutsideTable):
 def _top(reader: Any) -> pa.Schema:
     """The top-level columns of a file."""
     return pa.schema([reader.schema.field(name) for name in reader.top])
+
+
+def _footer_nulls(footer: pq.FileMetaData, column: str) -> int | None:
+    """The nulls in a column of single values; None if the writer did not count them."""
+    paths = [footer.schema.column(index).path for index in range(footer.num_columns)]
+    if column not in paths:
+        return None
+    groups = map(footer.row_group, range(footer.num_row_groups))
+    statistics = [group.column(paths.index(column)).statistics for group in groups]
+    if all(each is not None and each.has_null_count for each in statistics):
+        return sum(int(each.null_count) for each in statistics)
+    return None
 
 
 def _snapshot(files: Sequence[FileInfo]) -> int:

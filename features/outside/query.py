@@ -13,8 +13,18 @@ from adbc_driver_manager import Error, dbapi
 
 from tondo.features.algebra.view import micros
 from tondo.features.offline.lake import Condition, matching
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Query
-from tondo.features.outside.table import OutsideTable, Shape, Types, quoted, reaching, select
+from tondo.features.outside.table import (
+    OutsideTable,
+    Shape,
+    Types,
+    count_query,
+    quoted,
+    reaching,
+    read_counts,
+    select,
+)
 from tondo.features.sources import Source
 
 _HINT = "Check the address. Passwords belong where the database's own tools look for them."
@@ -63,6 +73,15 @@ class QueryEvents(OutsideTable):
         with self._answer(query) as rows:
             for batch in rows:
                 yield matching(shape.typed(_plain(batch), types), [available])
+
+    def null_counts(
+        self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
+    ) -> NullCounts:
+        """The nulls that some columns have now, counted by the database."""
+        shape = Shape.of(self.source, self.schema())
+        columns = [name for name in columns if shape.names.get(name) in shape.schema.names]
+        with self._answer(count_query(shape, columns, self._from, self._quote)) as answer:
+            return read_counts(answer.read_all(), columns)
 
     @contextmanager
     def _answer(self, sql: str) -> Iterator[pa.RecordBatchReader]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -16,6 +17,7 @@ from tondo.features.dtypes import DType, to_arrow
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, matching
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
 from tondo.features.reading.casts import kind_of
 from tondo.features.reading.column import Remarks
@@ -87,6 +89,17 @@ class Shape:
         piece = Piece({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
         return typed(self.source.table, piece, types, self.source.format, names, Remarks())
 
+    def keeps_nulls(self, columns: Iterable[str]) -> bool:
+        """Whether these are top-level columns whose conversion adds no nulls, as blank text may."""
+        return all(
+            self.names.get(name) in self.schema.names
+            and (
+                kind_of(self.schema.field(self.names[name]).type) != "text"
+                or self.source.columns[name] == "str"
+            )
+            for name in columns
+        )
+
     def check(self) -> None:
         """Raises Conflict or BadColumn if a declared column is gone, or its type does not fit."""
         self.needed(self.source.columns)
@@ -124,6 +137,19 @@ def select(columns: Sequence[str], table: str, where: Sequence[Condition], quote
     ]
     conditions = " AND ".join(parts)
     return f"SELECT {names} FROM {table}" + (f" WHERE {conditions}" if conditions else "")
+
+
+def count_query(shape: Shape, columns: Sequence[str], table: str, quote: str = '"') -> str:
+    """A ``SELECT`` of the number of rows, and then of the values in each top-level column."""
+    counted = ["*", *(quoted(shape.names[name], quote) for name in columns)]
+    counts = (f"count({name}) AS n{number}" for number, name in enumerate(counted))
+    return f"SELECT {', '.join(counts)} FROM {table}"
+
+
+def read_counts(answer: pa.Table, columns: Sequence[str]) -> NullCounts:
+    """The result of a ``count_query``."""
+    rows, *values = (int(column[0].as_py()) for column in answer.columns)
+    return NullCounts(rows, Counter({n: rows - v for n, v in zip(columns, values, strict=True)}))
 
 
 def quoted(name: str, quote: str = '"') -> str:
@@ -194,6 +220,19 @@ class OutsideTable(ABC):
         Rows for which a condition does not hold may be among them. Raises NotFound if the snapshot
         is gone.
         """
+
+    def null_counts(
+        self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()
+    ) -> NullCounts:
+        """The nulls in some columns. Of the ``others``, it counts only what costs nothing.
+
+        This reads the columns; subclasses use statistics where they can.
+        """
+        counts = NullCounts()
+        for rows in self.rows(snapshot, {name: self.source.columns[name] for name in columns}, ()):
+            counts.rows += rows.num_rows
+            counts.add_nulls(rows)
+        return counts
 
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()

@@ -6,7 +6,7 @@ import io
 import itertools
 import json
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -18,7 +18,12 @@ from tondo.features.errors import BadInput
 from tondo.features.reading.encodings import encoding_of, open_text, wrong_encoding
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
-from tondo.features.reading.json_text import parse_json
+from tondo.features.reading.json_text import (
+    RepeatedKeys,
+    may_repeat_keys,
+    parse_json,
+    repeated_keys,
+)
 from tondo.features.reading.names import plain
 from tondo.features.reading.piece import Piece, Reader
 
@@ -31,30 +36,60 @@ _MOST_CHARACTERS = 32 << 20
 _SPACE = re.compile(r"[\s,]+")
 _HINT = "Write one JSON object on every line, or an array of objects."
 Rows = Iterator[tuple[int, dict[str, Any]]]
+KeyCheck = Callable[[str, Sequence[str]], None]
+"""Called with a position in a file, and the keys that are repeated there with different values."""
 
 
 @dataclass(frozen=True, slots=True)
 class JsonRows(Reader):
-    """A JSON file. ``document`` has its rows if they are inside of a single object."""
+    """A JSON file. ``document`` has its rows if they are inside of a single object.
+
+    ``repeated`` are the keys that this object repeats, and ``reads_every_key`` says that
+    values depend on more keys than those in the names of columns.
+    """
 
     encoding: str = "utf-8"
     document: Sequence[dict[str, Any]] | None = None
+    repeated: Sequence[str] = ()
+    reads_every_key: bool = False
 
     @classmethod
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> JsonRows:
         """Reads the first rows. Raises BadInput if they are not objects."""
         encoding = encoding_of(file, format.encoding)
-        single = _single_object(file, encoding)
+        single, repeated = _single_object(file, encoding)
         document = None if single is None else rows_of(single, columns)
-        rows = _rows(file, encoding, document)
+        rows = _rows(file, encoding, document, lambda position, keys: None)
         first = [row for _, row in itertools.islice(rows, _PIECE_ROWS)]
         top = dict.fromkeys(name for row in first for name in row)
         names = dict.fromkeys(name for row in first for name in names_of(row, columns))
-        return cls(file, list(top), list(names), encoding=encoding, document=document)
+        has_objects = any(isinstance(value_of(r, n), dict) for r in first[:_LINES] for n in columns)
+        # In a document of rows, keys such as "data" are not columns but still hold values.
+        reads_every_key = has_objects or (document is not None and document != [single])
+        return cls(
+            file,
+            list(top),
+            list(names),
+            encoding=encoding,
+            document=document,
+            repeated=repeated,
+            reads_every_key=reads_every_key,
+        )
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """The rows with these columns, as lists of JSON values."""
-        rows = _rows(self.file, self.encoding, self.document)
+        used = {*names, *(part for name in names for part in name.split("."))}
+
+        def refuse_repeated(position: str, keys: Sequence[str]) -> None:
+            for key in keys:
+                if self.reads_every_key or key in used:
+                    raise BadInput(
+                        f"{self.file.name}{position}: an object has two values for {key!r}",
+                        "Remove or rename one of them.",
+                    )
+
+        refuse_repeated("", self.repeated)
+        rows = _rows(self.file, self.encoding, self.document, refuse_repeated)
         known = {*self.top, *names, *(name.partition(".")[0] for name in names)}
         while some := list(itertools.islice(rows, _PIECE_ROWS)):
             objects = [row for _, row in some]
@@ -98,7 +133,9 @@ def value_of(row: Mapping[str, Any], name: str) -> Any:
     return value_of(inside, rest) if isinstance(inside, Mapping) else None
 
 
-def _rows(file: DataFile, encoding: str, document: Sequence[dict[str, Any]] | None) -> Rows:
+def _rows(
+    file: DataFile, encoding: str, document: Sequence[dict[str, Any]] | None, check: KeyCheck
+) -> Rows:
     """The file's objects, each with its line number or its position in the array."""
     if document is not None:
         yield from ((n, _object(file, f"object {n}", row)) for n, row in enumerate(document, 1))
@@ -107,54 +144,69 @@ def _rows(file: DataFile, encoding: str, document: Sequence[dict[str, Any]] | No
         with open_text(file, encoding) as stream:
             text = io.BufferedReader(stream, _CHARACTERS)
             start = text.peek(64)[:64].removeprefix(b"\xef\xbb\xbf").lstrip()
-            yield from (_of_array if start.startswith(b"[") else _of_lines)(file, text)
+            yield from (_of_array if start.startswith(b"[") else _of_lines)(file, text, check)
     except UnicodeDecodeError:
         raise wrong_encoding(file, encoding) from None
 
 
-def _single_object(file: DataFile, encoding: str) -> dict[str, Any] | None:
-    """The object that the file consists of, unless it is only the first one, or too large."""
+def _single_object(file: DataFile, encoding: str) -> tuple[dict[str, Any] | None, list[str]]:
+    """The object that the file consists of, and the keys that are repeated in it.
+
+    The object is None if it is only the first one, or too large.
+    """
     try:
         with open_text(file, encoding) as stream:
             start = stream.read(_CHARACTERS).removeprefix(b"\xef\xbb\xbf").lstrip()
             line, _, rest = start.partition(b"\n")
             if not start.startswith(b"{") or (rest.strip() and line.rstrip().endswith(b"}")):
-                return None
-            document = parse_json(start + stream.read(_MOST_CHARACTERS))
+                return None, []
+            text = start + stream.read(_MOST_CHARACTERS)
+            document = parse_json(text)
+            repeated = repeated_keys(text) if may_repeat_keys(text, document) else []
     except (ValueError, pa.ArrowInvalid, OSError):
-        return None  # whoever reads the rows says what is wrong
-    return document if isinstance(document, dict) else None
+        return None, []  # whoever reads the rows says what is wrong
+    return (document, repeated) if isinstance(document, dict) else (None, [])
 
 
-def _of_lines(file: DataFile, lines: io.BufferedReader) -> Rows:
+def _of_lines(file: DataFile, lines: io.BufferedReader, check: KeyCheck) -> Rows:
     whole = ((n, line) for n, line in enumerate(lines, 1) if not line.isspace())
     while some := list(itertools.islice(whole, _LINES)):
         if some[0][0] == 1:
             some[0] = (1, some[0][1].removeprefix(b"\xef\xbb\xbf"))
-        for (number, _), value in zip(some, _parsed(file, some), strict=True):
+        for (number, _), value in zip(some, _parsed(file, some, check), strict=True):
             yield number, _object(file, f"line {number}", value)
 
 
-def _parsed(file: DataFile, lines: Sequence[tuple[int, bytes]]) -> Iterator[Any]:
+def _parsed(file: DataFile, lines: Sequence[tuple[int, bytes]], check: KeyCheck) -> Iterator[Any]:
     """The parsed lines. Parsing all of them at once is much faster, and tried first."""
     try:
-        values = orjson.loads(b"[" + b",".join(line for _, line in lines) + b"]")
+        text = b"[" + b",".join(line for _, line in lines) + b"]"
+        values = orjson.loads(text)
         if len(values) == len(lines):
+            for number, line in lines if may_repeat_keys(text, values) else ():
+                check(f", line {number}", repeated_keys(line))
             yield from values
             return
     except orjson.JSONDecodeError:
         pass
     for number, line in lines:
         try:
-            yield json.loads(line)  # takes NaN and Infinity, which Python and others write
+            value = json.loads(line)  # takes NaN and Infinity, which Python and others write
         except json.JSONDecodeError as error:
             what = f"{file.name}, line {number}: not JSON ({error.msg})"
             raise BadInput(what, _HINT) from None
+        if may_repeat_keys(line, value):
+            check(f", line {number}", repeated_keys(line))
+        yield value
 
 
-def _of_array(file: DataFile, stream: io.BufferedReader) -> Rows:
+def _of_array(file: DataFile, stream: io.BufferedReader, check: KeyCheck) -> Rows:
     """Parses one object at a time, to limit memory use."""
-    decoder, text = json.JSONDecoder(), io.TextIOWrapper(stream, "utf-8-sig")
+    repeated = RepeatedKeys()
+    decoder, text = (
+        json.JSONDecoder(object_pairs_hook=repeated),
+        io.TextIOWrapper(stream, "utf-8-sig"),
+    )
     ahead, place, number = text.read(_CHARACTERS).lstrip()[1:], 0, 1
     while True:
         if spaces := _SPACE.match(ahead, place):
@@ -178,6 +230,9 @@ def _of_array(file: DataFile, stream: io.BufferedReader) -> Rows:
                 raise BadInput(what, _HINT) from None
             ahead, place = ahead[place:] + more, 0
             continue
+        if repeated.keys:
+            check(f", object {number}", repeated.keys)
+            repeated.keys.clear()
         yield number, _object(file, f"object {number}", value)
         number += 1
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from typing import Any
 
 import orjson
@@ -23,3 +24,35 @@ def parse_json(text: bytes) -> Any:
         except (ValueError, RecursionError):
             pass
         raise
+
+
+def may_repeat_keys(text: bytes, value: object) -> bool:
+    """A fast test for whether parsing the text into this value may have dropped a repeated key.
+
+    Every key has a colon, so the value has fewer of them than the text if one was dropped.
+    """
+    try:
+        return b"\\u003" in text or orjson.dumps(value).count(b":") != text.count(b":")
+    except orjson.JSONEncodeError:
+        return True
+
+
+class RepeatedKeys:
+    """An ``object_pairs_hook`` that collects the keys which an object has with different values."""
+
+    def __init__(self) -> None:
+        self.keys: list[str] = []
+
+    def __call__(self, pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
+        """The object, with the last value of each key."""
+        values = dict(pairs)
+        if len(values) < len(pairs):
+            self.keys += [k for k, v in pairs if v is not values[k] and v != values[k]]
+        return values
+
+
+def repeated_keys(text: bytes) -> list[str]:
+    """The keys that some object in a JSON text has with different values."""
+    hook = RepeatedKeys()
+    json.loads(text, object_pairs_hook=hook)
+    return hook.keys

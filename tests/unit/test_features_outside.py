@@ -82,6 +82,14 @@ def at(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory)
     return KINDS[request.param](tmp_path_factory.mktemp(request.param), payments())
 
 
+def test_nulls_are_counted(at: Outside) -> None:
+    """Statistics and SQL give the same numbers as the rows themselves."""
+    table, columns = open_outside(source(at)), {"card": "Card", "paid_at": "paid_at"}
+    counts = table.null_counts(table.latest(), [*columns, "known_at"])
+    assert counts.rows == ROWS
+    assert +counts.nulls == {name: payments()[there].null_count for name, there in columns.items()}
+
+
 @pytest.mark.parametrize(
     ("most", "more"),
     [(0, {}), (0, {"event_id": "payment"}), (joining.IN_MEMORY_ROWS, {"lateness": days(1)})],

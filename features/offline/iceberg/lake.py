@@ -66,6 +66,7 @@ from tondo.features.offline.lake import (
 )
 from tondo.features.offline.lake_files import file_system, is_local
 from tondo.features.offline.lake_place import CATALOG, LakePlace
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.upkeep import Compacted, Freed, Replaced, Span, Verdict
 from tondo.features.storage import copy_all
 
@@ -381,24 +382,26 @@ class IcebergLake:
         field = self._table(name).schema().find_field(column).field_id
         return [(file, *_bounds(file.data, field)) for file in self.files(name, snapshot=snapshot)]
 
-    def fill_counts(self, name: str, columns: Sequence[str]) -> dict[str, tuple[int, int]]:
-        """For each column, the rows in files that predate it, and in files without a value in it.
-
-        The second number includes the first. Only the statistics of the files are read.
-        """
+    def null_counts(
+        self, name: str, columns: Sequence[str], *, snapshot: int | None = None
+    ) -> NullCounts:
+        """The nulls in some columns, from the statistics of the data files."""
         fields = {field.name: field for field in self._table(name).schema().fields}
-        files = [file.data for file in self.files(name)]
-        counts = {}
-        for column in columns:
+        files = [file.data for file in self.files(name, snapshot=snapshot)]
+        counts = NullCounts(sum(file.record_count for file in files))
+        for column in dict.fromkeys(columns):
             field = fields.get(column)
             # Statistics are kept for the elements of a list, not for the list.
             leaf = field and getattr(field.field_type, "element_id", field.field_id)
-            older = empty = 0
             for file in (each for each in files if each.value_counts):
-                values = file.value_counts.get(leaf)
-                older += file.record_count * (values is None)
-                empty += file.record_count * (values in (None, file.null_value_counts.get(leaf)))
-            counts[column] = older, empty
+                values, nulls = file.value_counts.get(leaf), file.null_value_counts.get(leaf)
+                if values is None:
+                    counts.add_absent(column, file.record_count)
+                elif values == nulls:
+                    counts.nulls[column] += file.record_count
+                    counts.empty[column] += file.record_count
+                elif field and leaf == field.field_id:
+                    counts.nulls[column] += nulls or 0
         return counts
 
     def spans(self, name: str, column: str) -> list[Span]:

@@ -1,0 +1,35 @@
+"""The other sources that read the lake table into which a source loads."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+
+from tondo.app.control.visibility import Visibility
+from tondo.app.platform.compose import Platform
+from tondo.features.definitions import FeatureView
+from tondo.features.sources import Source
+
+
+def other_readers(platform: Platform, source: Source) -> dict[str, str]:
+    """For each column that other applied sources read from its table, these sources in words.
+
+    A source without a schema reads the columns that it and its views name.
+    """
+    readers = defaultdict[str, set[str]](set)
+    with platform.catalog() as catalog:
+        visibility = Visibility(platform.identity, catalog.resources("Project"))
+        resources = catalog.resources("Source", "FeatureView")
+    for resource in resources:
+        definition = resource.definition
+        other = definition.source if isinstance(definition, FeatureView) else definition
+        if not isinstance(other, Source) or other.table != source.table:
+            continue
+        if other.name == source.name:
+            continue
+        if isinstance(definition, FeatureView):
+            reader, columns = f"view {definition.name}", definition.columns_read()
+        else:
+            reader, columns = f"source {other.name}", (*other.named_columns, *(other.schema or ()))
+        for column in columns:
+            readers[column].add(reader if visibility.includes(resource) else "another project")
+    return {column: ", ".join(sorted(names)) for column, names in readers.items()}

@@ -1,0 +1,259 @@
+"""Stored rows that do not fit a source's current definition are read correctly, or reported."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from tests.conftest import Ran, Tondo
+
+TYPES = {"k": "str", "id": "str", "at": "time", "x": "float", "n": "int", "old": "bool"}
+ROWS: list[dict[str, Any]] = [
+    {"k": "a", "id": "p", "at": "2024-05-01T08:00:00Z", "x": 1.0, "n": 1, "old": False},
+    {"k": "a", "id": "q", "at": "2024-05-02T08:00:00Z", "x": 2.0, "n": 2, "old": False},
+]
+DAYS = "2024-05-01Z/2024-05-03Z"
+
+
+@dataclass(frozen=True)
+class Definition:
+    """A source and its view. ``copies`` are further columns, each with the values of another."""
+
+    options: Mapping[str, Any] = field(default_factory=dict)
+    copies: Mapping[str, str] = field(default_factory=dict)
+    without: str = ""
+    key: str = "k"
+    value: str = "x"
+
+    @property
+    def columns(self) -> dict[str, str]:
+        """Each column, with the one in ``ROWS`` that has its values."""
+        return {name: name for name in TYPES if name != self.without} | dict(self.copies)
+
+    def code(self, name: str = "s") -> str:
+        """The definitions in Python."""
+        schema = {column: TYPES[origin] for column, origin in self.columns.items()}
+        options = {"table": "lake.s", "event_time": "at", "schema": schema, **self.options}
+        features = f"'sum': f.sum(f.col({self.value!r}))"
+        features += ", 'last': f.last(f.col('x'))" * ("sequence" in options)
+        return (
+            f"import tondo.features as f\n{name} = f.Source({name!r}, **{options!r})\n"
+            f"{name}_e = f.Entity('{name}_e', key={self.key!r})\n{name}_v = f.FeatureView("
+            f"'{name}_v', entity={name}_e, source={name}, features={{{features}}})\n"
+        )
+
+    def rows(self) -> list[dict[str, Any]]:
+        """``ROWS`` with its columns."""
+        return [{name: row[origin] for name, origin in self.columns.items()} for row in ROWS]
+
+
+@dataclass(frozen=True)
+class Project:
+    """Commands on a project in a folder."""
+
+    folder: Path
+    tondo: Tondo
+
+    def apply(self, code: str) -> str:
+        """Applies definitions; returns the plan."""
+        (self.folder / "p").mkdir(exist_ok=True)
+        (self.folder / "p/definitions.py").write_text(code)
+        ran = self.tondo("apply", self.folder / "p", "--yes")
+        assert ran.code == 0, ran.err
+        return ran.out
+
+    def load(self, rows: list[dict[str, Any]] | str, *options: str, source: str = "s") -> Ran:
+        """Loads rows, or the text of a JSON file."""
+        file = self.folder / "rows.json"
+        file.write_text(rows if isinstance(rows, str) else "\n".join(map(json.dumps, rows)))
+        return self.tondo("features", "ingest", source, file, *options)
+
+    def join(self, key: str = "k", view: str = "s_v") -> tuple[float, str]:
+        """The sum of the only entity, and the remarks."""
+        spine, out = self.folder / "spine.csv", self.folder / "out.csv"
+        spine.write_text(f"{key},event_time\na,2024-06-01T00:00:00Z\n")
+        options = ("--spine", spine, "--features", f"{view}:sum", "--out", out)
+        ran = self.tondo("features", "join", *options)
+        assert ran.code == 0, ran.err
+        return float(out.read_text().split(",")[-1].strip() or 0), ran.err
+
+
+@pytest.fixture
+def project(tmp_path: Path, tondo: Tondo) -> Project:
+    """An empty project."""
+    return Project(tmp_path, tondo)
+
+
+def changes() -> dict[str, tuple[Definition, Definition, bool]]:
+    """Definitions before and after a change, and whether stored rows lack the column ``new``."""
+    cases = {}
+    options = {
+        "event_time": "at",
+        "available_at": "at",
+        "event_id": "id",
+        "sequence": "n",
+        "before_image": "old",
+    }
+    for option, column in options.items():
+        both, first = {"new": column}, {"first": column}
+        new = Definition({option: "new"}, both)
+        cases[f"{option} renamed"] = (Definition({option: "first"}, first), new, True)
+        cases[f"{option} other column"] = (Definition({option: column}, both), new, False)
+        if option != "event_time":
+            added = (Definition(without=column * (column != "at")), new)
+            cases[f"{option} added"] = (*added, True)
+            cases[f"{option} removed"] = (new, Definition(), False)
+    for part, column in {"key": "k", "value": "x"}.items():
+        names: dict[str, Any] = {part: "new", "copies": {"new": column}}
+        cases[f"{part} renamed"] = (Definition(), Definition(without=column, **names), True)
+        before = Definition(copies={"new": column})
+        cases[f"{part} other column"] = (before, Definition(**names), False)
+    # Rows from before a flag existed cancel nothing.
+    flagged = Definition({"before_image": "new"}, {"new": "old"}, without="old")
+    cases["before_image added"] = (Definition(without="old"), flagged, False)
+    cases["column removed"] = (Definition(), Definition(without="n"), False)
+    cases["optional added"] = (Definition(), Definition({"optional": ["x"]}), False)
+    return cases
+
+
+@pytest.mark.parametrize("change", changes())
+def test_a_change_is_right_or_reported(project: Project, change: str) -> None:
+    """The plan and the readers name the column; the printed command makes the result right."""
+    before, after, is_reported = changes()[change]
+    project.apply(before.code())
+    assert project.load(before.rows()).code == 0
+    plan = project.apply(after.code())
+    total, remarks = project.join(after.key)
+    online = project.tondo("features", "materialize", "s_v").err
+    assert ["'new'" in text for text in (plan, remarks, online)] == [is_reported] * 3
+    if is_reported:
+        (span,) = set(re.findall(r"ingest s FILE --replace (\S+)", remarks))
+        load = project.load(after.rows(), "--replace", span.replace("FROM/UNTIL", DAYS))
+        assert "tondo features materialize s_v" in load.err
+        total, remarks = project.join(after.key)
+    assert (total, "lake.s" in remarks) == (3, False)
+
+
+@pytest.mark.parametrize(
+    "after",
+    [Definition({"event_time": ""}), Definition(copies={"x": "n"})],
+    ids=["event_time removed", "type changed"],
+)
+def test_a_plan_refuses_a_source_that_no_longer_fits_its_table(
+    project: Project, after: Definition
+) -> None:
+    """No load can repair this."""
+    project.apply(Definition().code())
+    project.load(ROWS)
+    (project.folder / "p/definitions.py").write_text(after.code().replace("f.sum", "f.last"))
+    ran = project.tondo("plan", project.folder / "p")
+    assert re.search("a new table|another table", ran.out + ran.err)
+    assert ran.code != 0
+
+
+def test_a_load_says_that_stored_rows_have_no_id(project: Project) -> None:
+    """It cannot recognize them, so they count twice."""
+    project.apply(Definition(without="id").code())
+    project.load(Definition(without="id").rows())
+    project.apply(Definition({"event_id": "id"}).code())
+    assert "2 of the 4 rows of lake.s have no value in 'id'" in project.load(ROWS).err
+
+
+def test_rows_without_a_time_or_key_are_counted(project: Project) -> None:
+    """The load accepted them, because the time was an ordinary column then."""
+    copies = {"paid": "at"}
+    project.apply(Definition(copies=copies).code())
+    first, second = Definition(copies=copies).rows()
+    project.load([first | {"paid": None}, second, second | {"k": None}, second | {"k": None}])
+    plan = project.apply(Definition({"event_time": "paid"}, copies).code())
+    total, remarks = project.join()
+    assert total == 2
+    for text in (plan, remarks):
+        assert "1 of the 4 rows of lake.s has no value in 'paid'" in text
+        assert "2 of the 4 rows of lake.s have no value in 'k'" in text
+
+
+def test_gaps_in_a_table_outside_are_counted(project: Project) -> None:
+    """An older file lacks a column, and a time is blank text, which no footer counts as null."""
+    folder = project.folder / "outside"
+    folder.mkdir()
+    pq.write_table(pa.Table.from_pylist(Definition(without="x").rows()), folder / "1.parquet")
+    pq.write_table(pa.Table.from_pylist([*ROWS, ROWS[0] | {"at": ""}]), folder / "2.parquet")
+    code = Definition({"table": ""}).code().replace("**", f"at=f.Parquet({str(folder)!r}), **")
+    plan = project.apply(code)
+    total, remarks = project.join()
+    assert total == 3
+    for text in (plan, remarks, project.tondo("features", "materialize", "s_v").err):
+        assert f"1 of the 5 rows of {folder} has no value in 'at'" in text
+        assert f"2 of the 5 rows of {folder} were stored before it had the column 'x'" in text
+
+
+def test_replacing_rows_without_a_time_needs_valid_rows(project: Project) -> None:
+    """The table is not emptied, although none of its rows is on any day."""
+    project.apply(Definition().code())
+    project.load(ROWS)
+    project.apply(Definition({"event_time": "new"}, {"new": "at"}).code())
+    assert "empty" in project.load([ROWS[0] | {"new": None}], "--replace", "all").err
+
+
+@pytest.mark.parametrize("span", ["all", DAYS])
+def test_replacing_keeps_the_columns_of_another_source(project: Project, span: str) -> None:
+    """It is refused until the source and the files have them."""
+    wide = Definition(copies={"y": "x"}, value="y")
+    project.apply(Definition().code() + wide.code("wide"))
+    project.load(wide.rows(), source="wide")
+    ran = project.load(ROWS, "--replace", span)
+    assert ran.code != 0
+    assert "'y' (2, read by source wide, view wide_v)" in ran.err
+    assert project.join(view="wide_v")[0] == 3
+    project.apply(Definition(copies={"y": "x"}).code() + wide.code("wide"))
+    assert project.load([row | {"y": 5} for row in ROWS], "--replace", span).code == 0
+    assert project.join(view="wide_v")[0] == 10
+    assert project.load([row | {"y": None} for row in ROWS], "--replace", span).code == 0
+
+
+def test_rows_of_a_narrower_source_are_reported_to_the_wider_one(project: Project) -> None:
+    """Their files have the column, but only nulls in it."""
+    wide = Definition(copies={"y": "x"}, value="y")
+    project.apply(Definition().code() + wide.code("wide"))
+    project.load(wide.rows(), source="wide")
+    project.load([ROWS[0] | {"at": "2024-05-09T08:00:00Z"}])
+    assert "1 of the 3 rows of lake.s were stored without" in project.join(view="wide_v")[1]
+    project.load(wide.rows(), "--replace", "all", source="wide")
+    project.load([ROWS[0] | {"y": None}], source="wide")
+    assert "lake.s" not in project.join(view="wide_v")[1]
+
+
+def test_replacing_says_that_an_optional_column_loses_values(project: Project) -> None:
+    """Only if the replaced rows had any."""
+    project.apply(Definition({"optional": ["x"]}).code())
+    project.load(ROWS)
+    narrow = Definition(without="x").rows()
+    remarks = project.load(narrow, "--replace", DAYS).err
+    assert "fewer values in 'x', which new rows lack: 0 instead of 2" in remarks
+    assert "fewer values" not in project.load(narrow, "--replace", DAYS).err
+
+
+@pytest.mark.parametrize("layout", ["@", "@\n@", "[@, @]", '{"data": [@]}', '@\n{"n": NaN}'])
+def test_a_repeated_json_key_is_refused(project: Project, layout: str) -> None:
+    """Unless its values are equal, so that none is lost."""
+    project.apply(Definition(without="n").code())
+    row = '{"k": "a:\\u003a", "at": "2024-05-01T08:00:00Z", "x": 1, "x": %d}'
+    assert "two values for 'x'" in project.load(layout.replace("@", row % 2)).err
+    assert project.load(layout.replace("@", row % 1)).code == 0
+
+
+def test_a_repeated_json_key_is_ignored_if_it_is_not_loaded(project: Project) -> None:
+    """No stored value depends on it."""
+    project.apply(Definition().code())
+    row = '{"k": "a", "at": "2024-05-01T08:00:00Z", "x": 1, "%s": 1, "%s": 2}\n'
+    assert project.load(row % ("z", "z") * 2).code == 0
+    assert "line 1: an object has two values for 'n'" in project.load(row % ("n", "n") * 2).err
