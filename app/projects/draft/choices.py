@@ -8,8 +8,10 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.assumptions import column_assumptions, label_assumption
 from tondo.app.projects.draft.effects import require_kept, require_key, require_links
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
+from tondo.app.projects.draft.horizons import Separation, named_horizon, separate
 from tondo.app.projects.draft.ids import as_key, is_category, is_named_id
 from tondo.app.projects.draft.inputs import drop_determining, usable_columns, without_totals
 from tondo.app.projects.draft.key_names import names_a_person, says_id
@@ -51,7 +53,8 @@ class Choices:
     none. ``ahead`` is how long before a row's time the features must be known (µs).
 
     ``left_out`` and ``unused`` say which columns and tables the model does not read, and why.
-    ``prepared`` says how tables differ from the user's files.
+    ``prepared`` says how tables differ from the user's files. ``gap`` separates the periods of a
+    split by time (µs). ``assumptions`` are what the score depends on, but the data cannot prove.
     """
 
     main: Table
@@ -67,6 +70,8 @@ class Choices:
     unused: Mapping[str, str] = field(default_factory=dict)
     prepared: Mapping[str, Sequence[str]] = field(default_factory=dict)
     notes: Sequence[str] = ()
+    gap: int = 0
+    assumptions: Sequence[str] = ()
 
     @property
     def views(self) -> list[History | Facts]:
@@ -134,9 +139,8 @@ def choose(
     totals = LifetimeTotals(main, time, outcome, routes)
     if not ahead:
         columns = without_totals(main, columns, ids, routes, totals, screening)
-    related = Related(
-        main, times, _with_possible_ids(routes, main, columns, ids), screening, totals
-    )
+    possible = _with_possible_ids(routes, main, columns, ids)
+    related = Related(main, times, possible, screening, totals)
     facts = related.facts
     if ahead:
         own = [series]
@@ -148,7 +152,9 @@ def choose(
             own.append(guidance.key)
     time_parts = {n for step in main.steps if isinstance(step, AddTime) for _, n in step.parts}
     quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
-    if ahead and outcome.answer == "value":  # the past of the outcome itself
+    # The past of the outcome itself, unless that looks further ahead than the forecast.
+    reads_label = bool(ahead) and outcome.answer == "value"
+    if reads_label := reads_label and named_horizon(main, time, label) <= ahead:
         quantities.insert(0, label)
     histories = [*_own_histories(main, time, own, quantities), *related.histories]
     by, split_notes = _split(main, outcome, time, subject)
@@ -170,6 +176,20 @@ def choose(
                 by, split_notes = memorized.key, [*group_split_notes(main, memorized.key, "")]
                 inputs = _without_group_names(main, inputs, by, screening)
             split_notes.append(memorized_note(main, memorized, is_held_out=is_held_out))
+    separation = Separation()
+    assumptions = []
+    if not by:
+        unnamed = [n for n in columns if (name, n) in possible.ids and n not in ids]
+        subjects = [each for each in own if each != (SERIES,)]
+        keys_to_try = subjects or [(n,) for n in unnamed[:_MOST_HISTORIES]]
+        separation = separate(main, time, outcome, keys_to_try, is_forecast=bool(ahead))
+        split_notes += separation.notes
+        if by := separation.by:
+            inputs = _without_group_names(main, inputs, by, screening)
+        else:
+            assumptions.append(
+                label_assumption(label, time, separation.gap, subjects, is_feature=reads_label)
+            )
     for note in split_notes:
         screening.note(note)
     for column in inputs:
@@ -199,6 +219,8 @@ def choose(
         categories=[n for n in inputs if n in ids and main.columns[n].dtype == "int"],
         unused=unused,
         notes=[*screening.notes, *link_notes(name, links)],
+        gap=separation.gap,
+        assumptions=[*column_assumptions(main, inputs, views, related, screening), *assumptions],
     )
     return _with_prepared(choices, routes.changes)
 

@@ -23,6 +23,7 @@ _ROUNDING = 0.015
 """The error of a formula, as a share of the outcome's spread, that rounding may explain."""
 _EXCEPTIONS = 0.01
 """The share of a class that may break a rule."""
+_FEWEST_CURVE_ROWS, _MOST_CURVE_COLUMNS, _CURVE_MISFIT = 200, 4, 0.005
 _MOST_CLASSES, _MOST_CONDITIONS, _MOST_LOOKUPS = 6, 3, 25
 
 
@@ -52,6 +53,48 @@ def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
         complete = {name: quantities[name][is_complete] for name in likely}
         return formula_columns(complete, outcome[is_complete])
     return []
+
+
+def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
+    """Up to four columns of which a number is nearly a smooth function; none if it is not.
+
+    Trees cannot find such a function if it hangs on a ratio, as an interest rate follows from the
+    installment, the amount and the term. A polynomial of the logarithms can.
+    """
+    if len(outcome) < _FEWEST_CURVE_ROWS:
+        return []
+    plain = _plain(quantities)
+    logs = plain | {(name,): values for (name, _), values in _logs(quantities).items()}
+    for terms in (logs, plain):
+        chosen = _shortlist(terms, outcome, _MOST_CURVE_COLUMNS + 2)
+        if not chosen or _curve_misfit([terms[name] for name in chosen], outcome) > _CURVE_MISFIT:
+            continue
+        while len(chosen) > 1:
+            misfits = {
+                name: _curve_misfit([terms[each] for each in chosen if each != name], outcome)
+                for name in chosen
+            }
+            spare = min(misfits, key=lambda name: misfits[name])
+            if misfits[spare] > _CURVE_MISFIT:
+                break
+            chosen.remove(spare)
+        if len(chosen) <= _MOST_CURVE_COLUMNS:
+            return [name for name in quantities if (name,) in chosen]
+    return []
+
+
+def _curve_misfit(terms: Sequence[Floats], target: Floats) -> float:
+    """The share of the variance that a cubic polynomial misses in rows that it has not seen."""
+    factors = _design(terms).T
+    products = itertools.combinations_with_replacement(factors, 3)
+    design = np.column_stack([a * b * c for a, b, c in products])
+    is_tested = np.arange(len(target)) % 3 == 0
+    some = design[~is_tested]
+    errors = (target - design @ (_inverse(some.T @ some) @ (some.T @ target[~is_tested]))) ** 2
+    # A polynomial is far off in the few rows with extreme values.
+    rows = is_tested & (errors <= np.quantile(errors[is_tested], 0.98))
+    variance = target[rows].var()
+    return float(errors[rows].mean() / variance) if variance else 1.0
 
 
 def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> list[str]:

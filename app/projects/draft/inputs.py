@@ -146,6 +146,13 @@ def drop_determining(
         dropped |= {places[each] for each in leaks}
         for each in leaks or members:
             del columns[each]
+    members = evidence.nearly_determining(columns)
+    labels = list(dict.fromkeys(screening.label(owners[m], places[m][1]) for m in members))
+    if len(labels) > 1:
+        screening.note(
+            f"Check: {' and '.join(labels)} together predict {evidence.outcome.column.name} almost "
+            "perfectly. If one of them follows from it, remove that one from definitions.py."
+        )
     facts_left = [
         replace(facts, features=[name for name in facts.features if (index, name) not in dropped])
         for index, facts in enumerate(related.facts)

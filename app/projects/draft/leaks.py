@@ -8,7 +8,12 @@ from functools import cached_property
 
 import numpy as np
 
-from tondo.app.projects.draft.formulas import formula_columns, lookup_columns, rule_columns
+from tondo.app.projects.draft.formulas import (
+    curve_columns,
+    formula_columns,
+    lookup_columns,
+    rule_columns,
+)
 from tondo.app.projects.draft.measures import (
     Ints,
     Mask,
@@ -22,12 +27,14 @@ from tondo.app.projects.draft.measures import (
 )
 from tondo.app.projects.draft.outcomes import Outcome
 from tondo.app.projects.draft.tables import Column
+from tondo.app.projects.draft.trial_model import TrialModel
 from tondo.training.leaks import TOO_GOOD, explained, leak
 from tondo.training.package.arrays import Floats
 
 _SAMPLE, _FORMULA_SAMPLE = 20_000, 3_000
 _SUSPICIOUS = 0.7
 """The share of a yes/no outcome above which a single column deserves a warning."""
+_NOTICEABLE = 0.02
 _ENOUGH, _TOGETHER = 10, 0.9
 """The rows without an outcome from which something follows, and the share that has to agree."""
 _FEWEST_GROUPS, _MOST_CATEGORIES = 20, 30
@@ -111,6 +118,31 @@ class Evidence:
         if not names and self.outcome.answer != "value":
             names = rule_columns(quantities, categories, outcomes)
         return names or lookup_columns(categories, outcomes)
+
+    def nearly_determining(self, columns: Mapping[str, Column]) -> list[str]:
+        """The names of a few columns from which a flexible model predicts almost perfectly."""
+        values = {name: numbers(column) for name, column in columns.items()}
+        if self.outcome.answer == "value":
+            some = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
+            quantities = {n: values[n][some] for n, c in columns.items() if is_number(c)}
+            if names := curve_columns(quantities, self.outcomes[some, 0]):
+                return names
+        return TrialModel(values, self.outcomes).determining()
+
+    def presence_warning(self, table: str, is_listed: Mask) -> str:
+        """A warning for a table without a time if having a row in it predicts the outcome."""
+        share = self.explained(is_listed.astype(np.float64))
+        if share < _NOTICEABLE + 15 / len(is_listed):
+            return ""
+        name = self.outcome.column.name
+        effect = f"having a row in {table} explains {share:.0%} of {name}"
+        if self.outcome.answer == "probability":
+            listed, others = (self.outcomes[rows].mean() for rows in (is_listed, ~is_listed))
+            effect += f" (its rate is {listed:.0%} with one, and {others:.0%} without)"
+        return (
+            f"Check: {effect}. If such rows are added after the outcome, the score is too high: "
+            f"leave {table} out of --data, or add the time of each row."
+        )
 
     def implicated(self, columns: Mapping[str, Column], trusted: Collection[str]) -> list[str]:
         """Those of the columns that determine the outcome together which a model must not read.

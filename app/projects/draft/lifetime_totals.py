@@ -13,6 +13,7 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow.compute as pc
 
+from tondo.app.projects.draft.end_rows import EndRows
 from tondo.app.projects.draft.measures import (
     Ints,
     Mask,
@@ -126,6 +127,7 @@ class LifetimeTotals:
     def __init__(self, main: Table, time: str, outcome: Outcome, routes: Routes) -> None:
         self._main, self._time, self._outcome, self._routes = main, time, outcome, routes
         self._aggregates: dict[tuple[str, ...], list[_Aggregates]] = {}
+        self._end_rows: dict[tuple[str, ...], EndRows] = {}
         self._codes: dict[tuple[str, ...], Ints] = {}
         self._moments = numbers(main.columns[time]) if time else np.zeros(main.rows)
         self._is_labeled = ~np.isnan(numbers(outcome.column)) & ~np.isnan(self._moments)
@@ -133,7 +135,7 @@ class LifetimeTotals:
     def reason(self, key: tuple[str, ...], column: Column) -> str:
         """Why a column with a value for each row of ``main`` is such a total; "" if it is none."""
         is_category = column.dtype in ("str", "bool") and column.distinct <= _PIECES
-        if not (is_number(column) or is_category) or not self._is_labeled.any():
+        if "<" in column.dtype or column.dtype == "time" or not self._is_labeled.any():
             return ""
         if key not in self._codes:
             self._codes[key] = key_codes(self._main, key)
@@ -147,15 +149,23 @@ class LifetimeTotals:
             return ""  # it changes from row to row
         if _informative(by_entity) < _FEWEST_INFORMATIVE:
             return ""
-        if key not in self._aggregates:
-            self._aggregates[key] = [*self._of_main(key), *self._of_linked_tables(key)]
-        for aggregates in self._aggregates[key]:
-            if name := aggregates.match(by_entity[:_MOST_ENTITIES], is_quantity=not is_category):
-                rows = "including later ones" if self._time else "including the one to predict"
-                return (
-                    f"it seems to be computed from {name} with the same {' and '.join(key)}, {rows}"
-                )
-        return ""
+        if is_number(column) or is_category:
+            if key not in self._aggregates:
+                self._aggregates[key] = [*self._of_main(key), *self._of_linked_tables(key)]
+            for aggregates in self._aggregates[key]:
+                if name := aggregates.match(
+                    by_entity[:_MOST_ENTITIES], is_quantity=not is_category
+                ):
+                    rows = "later ones" if self._time else "the one to predict"
+                    same = f"the same {' and '.join(key)}"
+                    return f"it seems to be computed from {name} with {same}, including {rows}"
+        return self.end_rows(key).reason(column)
+
+    def end_rows(self, key: tuple[str, ...]) -> EndRows:
+        """The first and the last rows of ``main`` for each value of a key."""
+        if key not in self._end_rows:
+            self._end_rows[key] = EndRows(self._main, self._time, self._outcome, key)
+        return self._end_rows[key]
 
     def _of_main(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
         main, codes = self._main, self._codes[key]

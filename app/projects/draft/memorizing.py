@@ -24,6 +24,7 @@ from tondo.app.projects.draft.measures import (
 from tondo.app.projects.draft.outcomes import Outcome
 from tondo.app.projects.draft.splitting import has_one_outcome, is_arbitrary
 from tondo.app.projects.draft.tables import Column, Table
+from tondo.app.projects.draft.trial_model import fit
 from tondo.training.package.arrays import Floats
 
 _SEARCHED_ROWS, _FITTED_ROWS, _FEWEST_ROWS = 50_000, 3_000, 100
@@ -36,8 +37,6 @@ _ALIKE, _KNOWN, _LARGEST_GROUP = 0.1, 0.98, 0.2
 _NEWEST = 0.3
 """The share of rows that validate and test a model when rows are split by time."""
 _GAP, _ERROR_RATIO, _STANDARD_ERRORS = 0.05, 1.15, 2.5
-_PARAMETERS = {"eta": 0.3, "max_depth": 7, "min_child_weight": 2, "nthread": 1, "verbosity": 0}
-_ROUNDS = 25
 
 
 @dataclass(frozen=True, slots=True)
@@ -246,14 +245,9 @@ class _Trial:
 
 def _errors(features: Floats, targets: Floats, folds: Ints, is_fitted: Mask) -> Floats:
     """The squared error of each row, from a model that was fitted on the other folds."""
-    import xgboost
-
-    limit = float(np.finfo(np.float32).max)
-    features, predictions = np.clip(features, -limit, limit), np.zeros_like(targets)
+    predictions = np.zeros_like(targets)
     for fold in np.unique(folds):
         is_held = folds == fold
         if (rows := is_fitted & ~is_held).any():
-            data = xgboost.DMatrix(features[rows], targets[rows], nthread=1)
-            answers = xgboost.train(_PARAMETERS, data, _ROUNDS).inplace_predict(features[is_held])
-            predictions[is_held] = answers.reshape(-1, targets.shape[1])
+            predictions[is_held] = fit(features[rows], targets[rows])(features[is_held])
     return np.asarray(((predictions - targets) ** 2).sum(axis=1))

@@ -3,21 +3,21 @@
 from __future__ import annotations
 
 import re
+import textwrap
+from collections.abc import Sequence
+from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 
-import numpy as np
-
+from tondo.app.projects.draft.assumptions import HEADING
 from tondo.app.projects.draft.choices import Choices
+from tondo.app.projects.draft.horizons import duration_parts
 from tondo.app.projects.draft.learner import half_life_days, learner_arguments
 from tondo.app.projects.draft.outcomes import Outcome
+from tondo.app.projects.draft.periods import find_periods
 from tondo.app.projects.draft.source_text import WIDTH, literal
 from tondo.app.projects.draft.splitting import balanced_seed
-from tondo.app.projects.draft.tables import Column
-from tondo.features.durations import DAY, SECOND
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_SHARES = (0.7, 0.85)
-"""Where validation and test begin in a table with times."""
 _FEW_ROWS = 5_000
 
 
@@ -29,9 +29,11 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     spine += [f"label={_label(outcome)}"]
     imports, moments = [], ""
     if not choices.by:
-        moments = f"{_moments(main.columns[choices.time], outcome)}\n\n"
-        imports.append("from datetime import datetime\n")
-        split = "TimeSplit(train=(START, VALIDATE), validate=(VALIDATE, TEST), test=(TEST, END))"
+        moments = f"{_moments(choices)}\n\n"
+        imports.append(f"from datetime import datetime{', timedelta' if choices.gap else ''}\n")
+        gap = " - GAP" if choices.gap else ""
+        periods = f"train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, END)"
+        split = f"TimeSplit({periods})"
     else:
         by = [literal(column) for column in choices.by]
         columns = by[0] if len(by) == 1 else f"({', '.join(by)})"
@@ -55,7 +57,7 @@ def model_file(choices: Choices, family: str, name: str, question: str) -> str:
     }
     lines = "".join(_argument(key, value) for key, value in arguments.items() if value)
     head = "\n".join([f'"""{question}"""\n', *imports])
-    return f"{head}\n\n{moments}MODEL = CanvasModel(\n{lines})\n"
+    return f"{head}\n\n{moments}{_comment(choices.assumptions)}MODEL = CanvasModel(\n{lines})\n"
 
 
 def _argument(name: str, value: str) -> str:
@@ -72,22 +74,24 @@ def _label(outcome: Outcome) -> str:
     return name if outcome.happened is None else f"col({name}) == {literal(outcome.happened)}"
 
 
-def _moments(time: Column, outcome: Outcome) -> str:
-    """Where training, validation and test begin, and where the test ends."""
-    times = np.sort(
-        np.asarray(time.values.filter(outcome.column.values.is_valid()).drop_null().cast("int64"))
-    )
-    last = len(times) - 1
-    moments = [int(times[int(share * last)]) for share in (0.0, *_SHARES, 1.0)]
-    # With years or months, two shares may fall on the same time, and leave a part without rows.
-    if len(distinct := np.unique(times)) > 2:
-        test = max(int(np.searchsorted(distinct, moments[2])), 2)
-        validate = min(max(int(np.searchsorted(distinct, moments[1])), 1), test - 1)
-        moments[1:3] = int(distinct[validate]), int(distinct[test])
-    step = DAY if moments[3] - moments[0] > 30 * DAY else SECOND
-    moments = [moment // step * step for moment in (*moments[:3], moments[3] + step)]
+def _comment(assumptions: Sequence[str]) -> str:
+    if not assumptions:
+        return ""
+    lines = [f"# {HEADING}"]
+    for text in assumptions:
+        lines += textwrap.wrap(text, WIDTH, initial_indent="# - ", subsequent_indent="#   ")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _moments(choices: Choices) -> str:
+    """Where training, validation and test begin, where the test ends, and the gap between them."""
+    periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
+    moments = {name: _EPOCH + timedelta(microseconds=at) for name, at in asdict(periods).items()}
     lines = [
-        f'{name} = datetime.fromisoformat("{(_EPOCH + timedelta(microseconds=at)).isoformat()}")'
-        for name, at in zip(("START", "VALIDATE", "TEST", "END"), moments, strict=True)
+        f'{name.upper()} = datetime.fromisoformat("{at.isoformat()}")'
+        for name, at in moments.items()
     ]
+    if choices.gap:
+        count, unit = duration_parts(choices.gap)
+        lines.append(f"GAP = timedelta({unit}={count})  # how long it takes to know a label")
     return "\n".join(lines)

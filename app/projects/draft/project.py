@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.assumptions import HEADING
 from tondo.app.projects.draft.calendar_features import calendar_notes
 from tondo.app.projects.draft.choices import Choices, choose
 from tondo.app.projects.draft.column_names import find_column
@@ -81,7 +82,10 @@ def draft_project(
     for table in script.inputs:
         (folder / RAW).mkdir(exist_ok=True)
         table.copy_to(folder / RAW)
-    return [*_decided(choices), *_unread(tables), *future_notes(choices.sources().values())]
+    lines = [*_decided(choices), *_unread(tables), *future_notes(choices.sources().values())]
+    if choices.assumptions:
+        lines += [HEADING, *(f"- {text}" for text in choices.assumptions)]
+    return lines
 
 
 def _several(option: str | Sequence[str]) -> Sequence[str]:

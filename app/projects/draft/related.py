@@ -110,7 +110,7 @@ class Related:
                 routes.unused[name] = reasons[0]
         for name in routes.added_up:
             if routes.merged[name] not in routes.unused:
-                self._note_all_rows_count(name)
+                self._require_certain_time(name)
 
     def with_own_sources(self, all_facts: Sequence[Facts]) -> Iterator[Facts]:
         """The facts, from a copy without an event time if their table's would hide them.
@@ -169,18 +169,11 @@ class Related:
             self._add_events(table, join, time)
         else:
             self._add_summary(table, join)
-            self._note_all_rows_count(table.name)
+            self._require_certain_time(table.name)
 
     def _require_certain_time(self, name: str) -> None:
         if self._time:
             self._times.require_certain(self._routes.tables[name], is_main=False)
-
-    def _note_all_rows_count(self, name: str) -> None:
-        self._require_certain_time(name)
-        self._screening.note(
-            f"Check: {name} has no time, so all its rows count, even if they were added after "
-            f"{self._time or 'the outcome'}."
-        )
 
     def _keys(self, join: Join) -> list[Column]:
         """The keys of the rows of the evidence."""
@@ -470,6 +463,9 @@ class Related:
         self.facts.append(
             Facts(join.other_columns, join.columns, table, time, [*values], categories)
         )
+        if not time:
+            name = screening.origin(table.name, join.other_columns[0])[0]
+            screening.note(self._evidence.presence_warning(name, is_listed))
         if is_listed.mean() < _NEARLY_ALL and not source and table.is_complete:
             screening.note(
                 f"{table.name} has a row for {is_listed.mean():.0%} of the rows of "
@@ -502,6 +498,9 @@ class Related:
             if not why:
                 label = self._screening.label(table.name, column.name)
                 self._screening.note(self._evidence.warning(replace(values, name=label)))
+                if self._time and is_unique(table, join.other_columns):
+                    current = replace(take(column, all_rows), name=label)
+                    self._screening.note(self._totals.end_rows(join.columns).warning(current))
             if not (why and self._screening.suspect(table.name, column.name, why)):
                 yield column.name
 

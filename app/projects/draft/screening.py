@@ -30,14 +30,18 @@ class Screening:
         self._main, self._guidance, self._origins = main, guidance, origins
         self._kept = set(guidance.keep)
 
+    def origin(self, table: str, name: str) -> ColumnName:
+        """The table and the column in the user's files that a column comes from."""
+        return self._origins.get((table, name), (table, name))
+
     def label(self, table: str, name: str) -> str:
         """A column as the user would name it in an option."""
-        table, name = self._origins.get((table, name), (table, name))
+        table, name = self.origin(table, name)
         return name if table == self._main else f"{table}.{name}".removesuffix(".")
 
     def keeps(self, table: str, name: str) -> bool:
         """Whether the user wants the model to read this column as it is."""
-        return self._origins.get((table, name), (table, name)) in self._kept
+        return self.origin(table, name) in self._kept
 
     def keeps_table(self, table: str, why: str) -> bool:
         """Whether the user says that the rows of a suspicious table are known in advance."""
@@ -54,7 +58,7 @@ class Screening:
         label = self.label(table, name)
         if label in self.suspects:
             return True
-        origin = self._origins.get((table, name), (table, name))
+        origin = self.origin(table, name)
         if self._kept & {origin, (origin[0], "")} or self._confirms(label, why):
             self._kept.add(origin)
             return False

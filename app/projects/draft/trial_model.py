@@ -1,0 +1,83 @@
+"""A small model that is fitted while drafting, to see what a score would rest on."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+import numpy as np
+
+from tondo.training.package.arrays import Floats
+
+_PARAMETERS = {"eta": 0.3, "max_depth": 7, "min_child_weight": 2, "nthread": 1, "verbosity": 0}
+_ROUNDS = 25
+_FEWEST_ROWS, _MOST_ROWS, _MOST_CLASSES = 60, 3_000, 3
+_MOST_NAMED = 4
+_NOTICEABLE, _STANDARD_ERRORS = 0.01, 3
+_NEARLY_PERFECT = 0.98
+
+
+def fit(features: Floats, targets: Floats, **parameters: float) -> Callable[[Floats], Floats]:
+    """Fits boosted trees to a matrix of targets, and returns the function that predicts."""
+    import xgboost
+
+    limit = float(np.finfo(np.float32).max)
+    data = xgboost.DMatrix(np.clip(features, -limit, limit), targets, nthread=1)
+    model = xgboost.train(_PARAMETERS | parameters, data, _ROUNDS)
+
+    def predict(rows: Floats) -> Floats:
+        answers = model.inplace_predict(np.clip(rows, -limit, limit))
+        return np.asarray(answers).reshape(-1, targets.shape[1])
+
+    return predict
+
+
+class TrialModel:
+    """A model of two thirds of some rows, which is tested on the others."""
+
+    def __init__(self, columns: Mapping[str, Floats], outcomes: Floats) -> None:
+        self._rows = np.random.default_rng(0).permutation(len(outcomes))[:_MOST_ROWS]
+        self._columns = {name: values[self._rows] for name, values in columns.items()}
+        targets = outcomes[self._rows][:, np.argsort(-outcomes.mean(axis=0))[:_MOST_CLASSES]]
+        self._tested = len(targets) // 3
+        spread = np.sqrt(targets[: self._tested].var(axis=0).sum()) if self._tested else 0
+        self._can_fit = bool(columns and spread and len(targets) >= _FEWEST_ROWS)
+        self._targets = (targets - targets.mean(axis=0)) / (spread or 1)
+
+    def strongest(self) -> list[str]:
+        """The few columns that the model needs most, by how much shuffling each one hurts."""
+        if not self._can_fit:
+            return []
+        names = list(self._columns)
+        features, errors = self._fit(names, max_depth=4, min_child_weight=5)
+        baseline, losses = errors(features), {}
+        for index, name in enumerate(names):
+            shuffled = features.copy()
+            shuffled[:, index] = np.roll(features[:, index], 1)  # the rows are in random order
+            loss = errors(shuffled) - baseline
+            if loss.mean() > max(_NOTICEABLE, _STANDARD_ERRORS * loss.std() / np.sqrt(len(loss))):
+                losses[name] = float(loss.mean())
+        ranked = sorted(losses, key=lambda name: -losses[name])[:_MOST_NAMED]
+        return [name for name in ranked if losses[name] > 0.05 * losses[ranked[0]]]
+
+    def determining(self) -> list[str]:
+        """The strongest columns if they alone predict almost perfectly; otherwise none."""
+        if not (names := self.strongest()):
+            return []
+        features, errors = self._fit(names)
+        squares = errors(features)
+        if len(np.unique(self._targets[:, 0])) == 2:
+            # Trees only approximate a curved border, so count mistakes against a constant's.
+            steps = np.ptp(self._targets, axis=0)
+            mistakes = (squares > (steps**2).sum() / 4).mean()
+            common = np.unique(self._targets, axis=0, return_counts=True)[1].max()
+            return names if mistakes < 0.1 * (1 - common / len(self._targets)) else []
+        return names if squares.mean() < 1 - _NEARLY_PERFECT else []
+
+    def _fit(
+        self, names: list[str], **parameters: float
+    ) -> tuple[Floats, Callable[[Floats], Floats]]:
+        """The features of the test rows, and a function from those to the squared errors."""
+        features, tested = np.column_stack([self._columns[name] for name in names]), self._tested
+        predict = fit(features[tested:], self._targets[tested:], **parameters)
+        expected = self._targets[:tested]
+        return features[:tested], lambda rows: ((predict(rows) - expected) ** 2).sum(axis=1)
