@@ -49,7 +49,8 @@ def test_assumptions_name_columns_tables_and_subjects(draft: Drafter, random: Ra
     project = draft({"loans": loans(random, reader_id=reader, fee=fee, y=y), "readers": readers})
     columns, tables, label = assumptions(project)
     assert "rests most on fee. " in columns
-    assert "values of readers existed" in tables and "rests most on readers.age" in tables
+    assert "values of readers existed" in tables
+    assert "rests most on readers.age" in tables
     assert "the same reader_id recurs" in label
     assert "Check" not in project.said
 
@@ -90,7 +91,8 @@ def test_without_room_for_a_gap_subjects_stay_together(draft: Drafter, random: R
     assert 'RandomSplit(by="machine_id"' in project.split
     shared = np.tile(np.arange(24) // 12 == 0, (150, 1)) ^ (random.random((150, 24)) < 0.02)
     project = draft({"machines": panel(random, shared)})
-    assert "TimeSplit" in project.split and "Check: y stays alike" in project.said
+    assert "TimeSplit" in project.split
+    assert "Check: y stays alike" in project.said
 
 
 def test_lasting_differences_between_subjects_need_no_gap(draft: Drafter, random: Random) -> None:

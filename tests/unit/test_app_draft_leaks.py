@@ -158,7 +158,7 @@ def test_a_doubtful_time_stops_init_and_each_hint_works(
     for number, hint in enumerate(hints):
         said = tondo("init", tmp_path / f"p{number}", *options, *shlex.split(hint)).err
         is_timeless = "RandomSplit" in Draft(tmp_path / f"p{number}", "").split
-        is_timeless = is_timeless if table == "loans" else "fees has no time" in said
+        is_timeless = is_timeless if table == "loans" else "values of fees existed" in said
         assert is_timeless == hint.endswith("none")
 
 
