@@ -59,14 +59,17 @@ class TimeSplit:
         validate_until: Moment | None = None,
         test_until: Moment | None = None,
     ) -> TimeSplit:
-        """The split with other ends. The next period begins at the new end of the one before."""
+        """The split with other ends. The next period moves along, and keeps its distance."""
         return TimeSplit(
             train=(self.train[0], _first(train_until, self.train[1])),
             validate=(
-                _first(train_until, self.validate[0]),
+                _next_start(self.train, self.validate, train_until),
                 _first(validate_until, self.validate[1]),
             ),
-            test=(_first(validate_until, self.test[0]), _first(test_until, self.test[1])),
+            test=(
+                _next_start(self.validate, self.test, validate_until),
+                _first(test_until, self.test[1]),
+            ),
         )
 
 
@@ -186,6 +189,14 @@ Split = TimeSplit | RollingSplit | RandomSplit
 
 def _micros(moment: Moment) -> int:
     return moment if isinstance(moment, int) else micros(moment)
+
+
+def _next_start(period: Period, following: Period, new_end: Moment | None) -> Moment:
+    """Where ``following`` starts if ``period`` gets a new end. A gap keeps labels from leaking."""
+    if new_end is None:
+        return following[0]
+    gap = _micros(following[0]) - _micros(period[1])
+    return _micros(new_end) + gap if gap else new_end
 
 
 def _first(moment: Moment | None, otherwise: Moment) -> Moment:

@@ -77,6 +77,15 @@ def test_settings_move_the_ends_of_the_split() -> None:
     assert moved.parameters == model.parameters
 
 
+def test_a_gap_between_periods_survives_new_ends() -> None:
+    """Without it, labels that look ahead would leak into the next period."""
+    model = flights_model(split=TimeSplit((JANUARY, MARCH), (MAY, JUNE), (JUNE, JULY)))
+    before = model.split.bounds()
+    assert model.with_settings(model.settings()).split.bounds() == before
+    after = model.with_settings({"train_until": before["train"][1] + 5}).split.bounds()
+    assert after["validate"] == (before["validate"][0] + 5, before["validate"][1])
+
+
 def test_the_lineage_tells_where_the_split_was() -> None:
     """What a run records leads back to the very same model."""
     model = flights_model().with_settings(
