@@ -28,6 +28,7 @@ from tondo.features.offline.lake import Lake
 from tondo.features.offline.staged_join import Runner
 from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.online import Served
+from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.materialize import events_of_entity, view_id
 from tondo.features.online.materialize import materialize as materialize_view
 from tondo.features.online.memory import MemoryStore
@@ -63,7 +64,7 @@ def bring_online(platform: Platform, ref: str, until: int | None, advance: Advan
     kept = [materialize(platform, view, cut, advance) for view in others]
     now = platform.clock.now()
     remarks = old_data_remarks(platform.library(), first, platform.lake(), cut, now)
-    remarks = [*remarks, *stored_remarks([first], platform.lake())]
+    remarks = [*remarks, *done.get("remarks", ()), *stored_remarks([first], platform.lake())]
     return done | ({"kept": kept} if kept else {}) | ({"remarks": remarks} if remarks else {})
 
 
@@ -136,6 +137,7 @@ def _materialize(
         if cut <= platform.clock.now():
             cut = min(cut, settled)
         start_heads = partial(_start_heads_on, cluster, view)
+    errors = CellErrors(view, cut)
     done = materialize_view(
         view,
         platform.lake(),
@@ -146,10 +148,12 @@ def _materialize(
         progress=advance,
         run=None if cluster is None else _on_ray(cluster, view, advance),
         scratch=scratch if cluster is None else platform.exchange() or scratch,
+        inspect=errors.count,
     )
     version = done.version
     knew_more = [each.number for each in before if cut < each.cut and not version.partitions]
     data = {"view": version.view, "version": version.number, "cut": cut, "keys": done.keys}
+    data |= {"remarks": remarks} if (remarks := errors.remarks()) else {}
     data |= {"earlierThan": knew_more[0]} if knew_more else {}
     return data | ({"leftOut": done.left_out} if done.left_out else {})
 

@@ -17,9 +17,6 @@ from tondo.app.platform.compose import open_platform
 from tondo.features.errors import BadInput
 from tondo.features.offline import staged_join
 from tondo.features.offline.join import in_this_process, run_join
-from tondo.features.online.cell_errors import CellErrors
-from tondo.features.online.materialize import materialize
-from tondo.features.online.memory import MemoryStore
 from tondo.features.plan import resolve
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
@@ -70,11 +67,8 @@ def test_errors_and_nan_are_reported_with_their_causes(store: Any, tmp_path: Pat
     assert "NaN: v:mean in 1 of 3 rows" in nan
     assert "v:other compares text with 'N/A '" in spelling
     assert [store.make_set(SPINE, "v:*")["remarks"] for _ in range(2)] == [remarks] * 2
-    platform, cut = open_platform(home=tmp_path / "home"), int(END.timestamp()) * 10**6
-    view = platform.library().view("v")
-    errors = CellErrors(view, cut)
-    materialize(view, platform.lake(), MemoryStore(), cut, now=cut, inspect=errors.count)
-    assert set(errors.remarks()) == {r.replace("3 rows", "2 entities") for r in (cast, overflow)}
+    online = store.materialize("v")["remarks"]
+    assert {r.replace("3 rows", "2 entities") for r in (cast, overflow)} <= set(online)
 
 
 def test_right_values_get_no_remark(store: Any, tmp_path: Path) -> None:
