@@ -33,7 +33,9 @@ def init(
     predict: Annotated[str, typer.Option(metavar="COLUMN", help="What to predict.")] = "",
     time: Annotated[
         list[str] | None,
-        typer.Option(metavar="COLUMN", help="When a row happens: a column, year,month, or none."),
+        typer.Option(
+            metavar="COLUMN", help="When a row happens: a column, date,time, year,month, or none."
+        ),
     ] = None,
     ahead: Annotated[
         str, typer.Option(metavar="DURATION", help="Forecast this far ahead, like 7d.")
@@ -53,6 +55,12 @@ def init(
         typer.Option(metavar="COLUMNS", help="Suspected leaks that are known in advance."),
     ] = None,
     written: Any = None,
+    answer: Annotated[
+        str, typer.Option(metavar="KIND", help="For a label of whole numbers: classes or value.")
+    ] = "",
+    blank_is_no: Annotated[
+        bool, typer.Option("--blank-is-no", help="The label is a mark such as x, or blank for no.")
+    ] = False,
 ) -> None:
     """Create a small project, for your own data or with made-up data.
 
@@ -77,8 +85,10 @@ def init(
                 link=link or (),
                 keep=keep or (),
                 ask=_ask,
+                answer=answer,
+                blank_is_no=blank_is_no,
             )
-        elif more or predict or ahead or time or key or link or keep:
+        elif more or predict or ahead or time or key or link or keep or answer or blank_is_no:
             raise BadInput("there is no data to learn from", "Name your files with --data.")
         else:
             make_project(folder, template, datetime.now(UTC))

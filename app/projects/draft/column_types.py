@@ -10,6 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.file_dates import date_order_notes
 from tondo.app.projects.draft.findings import NO_VALUES, RARE, Finding, Values
 from tondo.app.projects.draft.label_columns import as_labels
 from tondo.app.projects.draft.number_columns import are_whole, as_numbers
@@ -26,7 +27,7 @@ from tondo.app.projects.draft.unread_times import UnreadTime, read_short_times, 
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import replaced
 from tondo.features.reading.column import Column
-from tondo.features.reading.format import SERIAL, Format
+from tondo.features.reading.format import ORDERS, SERIAL, Format
 from tondo.features.reading.natural import Inference, natural_type
 from tondo.training.leaks import is_named_like_an_id
 
@@ -56,10 +57,14 @@ def table_types(
     values = {raw.name: Values.of(raw.texts()) for raw in columns if raw.parts}
     dated = [raw for raw in columns if raw.parts and is_like_dates(values[raw.name])]
     notes = []
+    is_order_named = format.dates is not None
     if format.dates is None:
         order, note = date_order([(raw, _context(raw, format), values[raw.name]) for raw in dated])
         format = replace(format, dates=order)
         notes += [note] if note else []
+    if format.dates in ORDERS:
+        contexts = [(raw, _context(raw, format)) for raw in dated]
+        notes += date_order_notes(contexts, format.dates, is_named=is_order_named)
     findings: dict[str, Finding] = {}
     unread, doubts = [], []
     short = {

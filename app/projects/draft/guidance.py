@@ -26,7 +26,7 @@ class Guidance:
     """The options ``--key``, ``--link`` and ``--keep``, with the names that definitions use.
 
     ``key`` has columns of the table to learn from. ``unlinked`` columns must not be linked. In
-    ``keep``, an empty column name stands for the rows of a table.
+    ``keep``, an empty column name stands for the rows of a table. ``answer`` is ``--answer``.
     """
 
     key: tuple[str, ...] = ()
@@ -34,6 +34,7 @@ class Guidance:
     unlinked: frozenset[ColumnName] = frozenset()
     keep: frozenset[ColumnName] = frozenset()
     ask: Ask = no_answer
+    answer: str = ""
 
     def confirms(self, question: str) -> bool:
         """Whether the user answers yes; false without a terminal."""

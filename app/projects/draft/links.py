@@ -71,7 +71,8 @@ class Links:
 
     ``possible`` links have too little evidence. ``mismatched`` has links whose names fit but whose
     values do not, with the reasons. ``named`` links are the user's. ``apart`` are the tables that
-    have other rows of the table to learn from, and are never linked.
+    have other rows of the table to learn from, and are never linked. ``parallel`` links may exist
+    beside that of another column to the same key, which they map to.
     """
 
     certain: list[Link] = field(default_factory=list)
@@ -79,6 +80,7 @@ class Links:
     mismatched: dict[Link, str] = field(default_factory=dict)
     named: list[Link] = field(default_factory=list)
     apart: set[str] = field(default_factory=set)
+    parallel: dict[Link, str] = field(default_factory=dict)
 
     def named_between(self, table: str, other: str) -> list[tuple[str, str]]:
         """Like ``between``, for the links that the user named."""
@@ -229,16 +231,44 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
             _link_by_shared_key(main, other, candidates, links)
     for link in links.possible:
         reached = links.reachable(predicted[0])
-        question = f"Does {'.'.join(link.source)} refer to {'.'.join(link.target)}?"
         is_open = link.is_likely and link.source not in links.columns()
-        if (len(link.tables & reached) == 1 or is_open) and guidance.confirms(question):
+        if (len(link.tables & reached) == 1 or is_open) and guidance.confirms(_question(link)):
             links.certain.append(link)
+    for link, other_column in _parallel_links(candidates, links).items():
+        was_asked = link in links.possible and links.possible[links.possible.index(link)].is_likely
+        if not was_asked and guidance.confirms(_question(link)):
+            links.certain.append(link)
+        else:
+            links.parallel[link] = other_column
     links.possible = [link for link in links.possible if link not in links.certain]
     links.certain += _siblings(links.certain, keys)
     for table, other in itertools.permutations(tables, 2):
         if other is not main:
             _complete_key(table, other, candidates, links)
     return links
+
+
+def _question(link: Link) -> str:
+    return f"Does {'.'.join(link.source)} refer to {'.'.join(link.target)}?"
+
+
+def _parallel_links(keys: Sequence[_Key], links: Links) -> dict[Link, str]:
+    """Columns with the keys that a linked column of their table has, as origin has those of dest.
+
+    With only a few different values, such a column is not linked on its own evidence.
+    """
+    by_name = {key.name: key for key in keys}
+    parallel = {}
+    for link in links.certain:
+        target = by_name.get(link.target)
+        if target is None or not (target.is_unique and target.is_distinctive):
+            continue
+        linked = {ours for ours, _ in links.between(link.source[0], link.target[0])}
+        for key in keys:
+            is_free = key.table.name == link.source[0] and key.column.name not in linked
+            if is_free and key.share_in(target) >= _NEARLY_ALL:
+                parallel[Link(key.name, target.name)] = link.source[1]
+    return parallel
 
 
 def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:

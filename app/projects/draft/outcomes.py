@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,7 +14,7 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.draft.tables import Column
 from tondo.training.package.arrays import Floats
 
-_MOST_CLASSES, _MOST_GRADES = 100, 10
+_MOST_CLASSES, _MOST_GRADES, _MOST_CODES = 100, 10, 30
 _YES = frozenset({"yes", "y", "true", "t", "positive", "success", "won", "spam", "fraud"})
 """Texts that say that something happened."""
 
@@ -42,8 +43,49 @@ class Outcome:
         return np.asarray(values.cast(pa.float64()).to_numpy(zero_copy_only=False))[:, None]
 
 
-def outcome_of(column: Column) -> Outcome:
-    """What a model can learn of a column. Raises BadInput for one without at least two values."""
+def outcome_of(column: Column, answer: str = "") -> Outcome:
+    """What a model can learn of a column; ``answer`` is the user's choice, if any.
+
+    Raises BadInput for a column without at least two values, or that does not allow the answer.
+    """
+    outcome = _usual_outcome(column)
+    if answer in ("", outcome.answer):
+        return outcome
+    if answer not in (answers := _answers(outcome)):
+        raise BadInput(
+            f"--answer {answer} does not fit {column.name}, a column of type {column.dtype} with "
+            f"{column.distinct:,} different values",
+            f"Write --answer {' or '.join(answers)}.",
+        )
+    return Outcome(column, answer)
+
+
+def _answers(outcome: Outcome) -> list[str]:
+    column = outcome.column
+    is_possible = {
+        "probability": outcome.answer == "probability",
+        "classes": column.is_key and 2 < column.distinct <= _MOST_CLASSES,
+        "value": column.dtype in ("int", "float"),
+    }
+    return [answer for answer in is_possible if is_possible[answer]]
+
+
+def answer_notes(outcome: Outcome) -> Iterator[str]:
+    """Says how a label with a few whole numbers is taken, as they may be codes or a quantity."""
+    column = outcome.column
+    if column.dtype != "int" or not 2 < column.distinct <= min(_MOST_CODES, column.known / 2):
+        return
+    ends = pc.min_max(column.values).as_py()
+    start = (
+        f"{column.name} has {column.distinct} different numbers, {ends['min']} to {ends['max']},"
+    )
+    if outcome.answer == "classes":
+        yield f"{start} and they are taken as classes. If they are a quantity, add --answer value."
+    else:
+        yield f"{start} and they are taken as a quantity. If they are codes, add --answer classes."
+
+
+def _usual_outcome(column: Column) -> Outcome:
     values = [value for value in column.values.unique().to_pylist()[:64] if value is not None]
     if column.distinct < 2:
         raise BadInput(

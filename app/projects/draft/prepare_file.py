@@ -15,10 +15,12 @@ from tondo.app.projects.draft.steps import (
     AddConstant,
     AddPeriodEnd,
     AddTime,
+    AddTimeOfDay,
     AddUp,
     Cast,
     DropLater,
     LookUp,
+    MarkFilled,
     Read,
     Step,
     Steps,
@@ -91,6 +93,11 @@ class PrepareFile:
             case AddTime(column, parts, zone):
                 options = [_dict("parts", dict(parts)), *_keywords(zone=zone)]
                 return "add_time", "_timed", [literal(column), *options]
+            case AddTimeOfDay(column, clock, zone):
+                options = _keywords(clock=clock, zone=zone)
+                return "add_time_of_day", "_timed", [literal(column), *options]
+            case MarkFilled(column):
+                return "mark_filled", "_marked", [literal(column)]
             case AddPeriodEnd(column, start, period, zone):
                 options = _keywords(start=start, period=period, zone=zone)
                 return "add_period_end", "_with_end", [literal(column), *options]

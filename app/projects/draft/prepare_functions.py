@@ -82,6 +82,32 @@ def add_time(table: pa.Table, column: str, parts: dict[str, str], zone: str) -> 
     return table.append_column(column, times.cast(pa.timestamp("us", "UTC")))
 
 
+def add_time_of_day(table: pa.Table, column: str, clock: str, zone: str) -> pa.Table:
+    """Moves times such as 14:30:05 or 2:30 PM into a column of dates; null if invalid."""
+    form = r"^(?P<h>\d\d?):(?P<m>[0-5]\d)(?::(?P<s>[0-5]\d(?:\.\d+)?))? ?(?P<half>[ap]m)?$"
+
+    def micros(part: dict[str, str] | None) -> int | None:
+        if part is None or int(part["h"]) > (12 if part["half"] else 24):
+            return None
+        hour = int(part["h"]) % 12 + 12 * (part["half"] == "pm") if part["half"] else int(part["h"])
+        seconds = hour * 3600 + int(part["m"]) * 60 + float(part["s"] or 0)
+        return round(seconds * 1e6) if seconds <= 86_400 else None
+
+    texts = pc.utf8_lower(pc.utf8_trim_whitespace(table[clock].cast(pa.string())))
+    distinct = texts.unique()
+    offsets = pa.array(map(micros, pc.extract_regex(distinct, form).to_pylist()), pa.duration("us"))
+    days = pc.local_timestamp(table[column].cast(pa.timestamp("us", zone)))
+    local = pc.add(days, offsets.take(pc.index_in(texts, distinct)))
+    times = pc.assume_timezone(local, zone, ambiguous="earliest", nonexistent="latest")
+    index = table.column_names.index(column)
+    return table.set_column(index, column, times.cast(table[column].type)).drop_columns(clock)
+
+
+def mark_filled(table: pa.Table, column: str) -> pa.Table:
+    """Replaces a column by whether it has a value."""
+    return table.set_column(table.column_names.index(column), column, table[column].is_valid())
+
+
 def add_period_end(table: pa.Table, column: str, start: str, period: str, zone: str) -> pa.Table:
     """Adds the end of the day, week, month, quarter or year that begins at `start`."""
     times = table[start]

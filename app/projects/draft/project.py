@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pyarrow as pa
@@ -16,8 +17,10 @@ from tondo.app.projects.draft.column_names import find_column
 from tondo.app.projects.draft.file_names import file_name_notes
 from tondo.app.projects.draft.future_times import future_notes
 from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
-from tondo.app.projects.draft.outcomes import Outcome
+from tondo.app.projects.draft.label_options import with_blanks_as_no
+from tondo.app.projects.draft.outcomes import Outcome, answer_notes
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
+from tondo.app.projects.draft.sentinels import sentinel_notes
 from tondo.app.projects.draft.source_text import word
 from tondo.app.projects.draft.tables import Table, read_tables
 from tondo.app.projects.draft.time_option import named_columns, read_time_options
@@ -45,6 +48,8 @@ def draft_project(
     link: str | Sequence[str] = (),
     keep: str | Sequence[str] = (),
     ask: Ask = no_answer,
+    answer: str = "",
+    blank_is_no: bool = False,
 ) -> list[str]:
     """Writes the project with a copy of the data, and returns what was decided.
 
@@ -52,7 +57,10 @@ def draft_project(
     ``TABLE=none`` that there is none.
     ``key`` names the columns that say who or what a row is about. Each ``link`` names two columns
     with the same keys, as in ``orders.buyer=people.id``. ``keep`` names columns or tables that look
-    like leaks but are known in advance. Raises BadInput or NotFound, and then writes nothing.
+    like leaks but are known in advance. ``answer`` is ``classes`` or ``value``, for a label of
+    whole numbers. ``blank_is_no`` is for a label that is either a mark or blank.
+
+    Raises BadInput or NotFound, and then writes nothing.
     """
     times = [text for text in _several(time) if text]
     tables = read_tables(data, format, named_columns(times), predict)
@@ -61,8 +69,15 @@ def draft_project(
     guidance = read_guidance(
         tables, predicted, key=_several(key), link=_several(link), keep=_several(keep), ask=ask
     )
+    guidance = replace(guidance, answer=answer)
     originals = tables
     tables, timing = read_time_options(times, tables, predicted, guidance, is_forecast=ahead > 0)
+    tables = [
+        with_blanks_as_no(table, label.name, guidance, is_requested=blank_is_no)
+        if table.name == main.name
+        else table
+        for table in tables
+    ]
     choices = choose(tables, predicted, ahead, timing, guidance)
     texts = files(name, choices, question(choices.outcome))
     prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
@@ -82,7 +97,13 @@ def draft_project(
     for table in script.inputs:
         (folder / RAW).mkdir(exist_ok=True)
         table.copy_to(folder / RAW)
-    lines = [*_decided(choices), *_unread(tables), *future_notes(choices.sources().values())]
+    lines = [
+        *_decided(choices),
+        *(() if answer else answer_notes(choices.outcome)),
+        *_unread(tables),
+        *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
+        *future_notes(choices.sources().values()),
+    ]
     if choices.assumptions:
         lines += [HEADING, *(f"- {text}" for text in choices.assumptions)]
     return lines

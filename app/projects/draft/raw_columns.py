@@ -7,6 +7,7 @@ import unicodedata
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
@@ -34,6 +35,7 @@ class TextPart:
     file: str
     rows: Sequence[int]
     texts: pa.Array
+    path: Path
 
 
 @dataclass(slots=True)
@@ -86,7 +88,7 @@ class RawColumn:
             self.typed.append(values)
             return
         rows = piece.row_numbers or range(piece.first_row, piece.first_row + piece.rows)
-        self.parts.append(TextPart(file.name, rows, values.cast(pa.string())))
+        self.parts.append(TextPart(file.name, rows, values.cast(pa.string()), file.path))
         if self.decimal in (None, UNCLEAR):
             self.decimal = piece.decimal or self.decimal
 

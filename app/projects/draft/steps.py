@@ -39,6 +39,22 @@ class AddTime:
 
 
 @dataclass(frozen=True, slots=True)
+class AddTimeOfDay:
+    """Moves the times of day in ``clock`` into the dates in ``column``."""
+
+    column: str
+    clock: str
+    zone: str
+
+
+@dataclass(frozen=True, slots=True)
+class MarkFilled:
+    """Replaces a column by whether it has a value."""
+
+    column: str
+
+
+@dataclass(frozen=True, slots=True)
 class AddPeriodEnd:
     """Adds ``column``, the end of the ``period``, such as a month, that starts at ``start``."""
 
@@ -75,5 +91,16 @@ class AddUp:
     totals: tuple[tuple[str, tuple[str, ...]], ...]
 
 
-Step = Read | Cast | AddConstant | AddTime | AddPeriodEnd | LookUp | DropLater | AddUp
+Step = (
+    Read
+    | Cast
+    | AddConstant
+    | AddTime
+    | AddTimeOfDay
+    | MarkFilled
+    | AddPeriodEnd
+    | LookUp
+    | DropLater
+    | AddUp
+)
 Steps = tuple[Step, ...]

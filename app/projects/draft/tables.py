@@ -16,6 +16,11 @@ import pyarrow.compute as pc
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.column_names import may_name
 from tondo.app.projects.draft.column_types import IsNamed, table_types
+from tondo.app.projects.draft.file_differences import (
+    range_notes,
+    require_one_encoding,
+    spelling_notes,
+)
 from tondo.app.projects.draft.findings import NO_VALUES, Finding
 from tondo.app.projects.draft.raw_columns import MOST_BYTES, MOST_ROWS, RawColumn, raw_columns
 from tondo.app.projects.draft.steps import AddConstant, Read, Steps
@@ -165,10 +170,12 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     if not any(file.kind == "workbook" for file in files):
         format = replace(format, sheet=None)
     raws = raw_columns(files, format)
+    require_one_encoding(raws, format.encoding)
     inferred = table_types(raws, format, is_time, is_outcome)
     findings, notes = inferred.findings, inferred.notes
     optional = []
     for raw in raws:
+        notes += spelling_notes(raw, findings[raw.name], format.zone or "UTC")
         raw.parts, raw.typed = [], []  # frees memory for the typed rows
         if findings[raw.name].dtype and (lacking := _files_without(raw, files)):
             if 2 * len(lacking) > len(files) and not (is_time(raw) or is_outcome(raw)):
@@ -178,7 +185,9 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
                 optional.append(raw.name)
                 more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
                 notes.append(f"{raw.name} is empty for {lacking[0].name}{more}: no such column.")
-    rows, final, remarks = _typed(files, findings, inferred.format, optional)
+    by_file, final, remarks = _typed(files, findings, inferred.format, optional)
+    rows = pa.concat_tables(by_file.values())
+    notes += range_notes(by_file)
     if len(files) > 1:
         first, last = files[0].name, files[-1].name
         notes.insert(0, f"{group.name} is one table of {len(files)} files, {first} to {last}.")
@@ -211,8 +220,8 @@ def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
 
 def _typed(
     files: Sequence[DataFile], findings: dict[str, Finding], format: Format, optional: Sequence[str]
-) -> tuple[pa.Table, Format, Remarks]:
-    """The first rows as ``ingest`` will read them, the format for that, and its remarks.
+) -> tuple[dict[Path, pa.Table], Format, Remarks]:
+    """The first rows by file as ``ingest`` will read them, the format for that, and its remarks.
 
     Times without a zone are taken as UTC. A column that cannot be read after all loses its type in
     ``findings``.
@@ -229,7 +238,10 @@ def _typed(
         )
         remarks = Remarks()
         try:
-            return pa.concat_tables(_first_rows(files, types, format, remarks)), format, remarks
+            pieces: dict[Path, list[pa.Table]] = {}
+            for path, piece in _first_rows(files, types, format, remarks):
+                pieces.setdefault(path, []).append(piece)
+            return {path: pa.concat_tables(each) for path, each in pieces.items()}, format, remarks
         except BadColumn as error:
             is_time = types.get(error.column) == "time"
             if isinstance(error, Unclear) and is_time and format.times is None:
@@ -249,11 +261,11 @@ def _why_not(findings: Mapping[str, Finding]) -> str:
 
 def _first_rows(
     files: Sequence[DataFile], types: Mapping[str, DType], format: Format, remarks: Remarks
-) -> Iterator[pa.Table]:
+) -> Iterator[tuple[Path, pa.Table]]:
     count = size = 0
     for file in files:
         for piece in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
-            yield piece
+            yield file.path, piece
             count, size = count + piece.num_rows, size + piece.nbytes
             if count >= MOST_ROWS and size >= MOST_BYTES:
                 return

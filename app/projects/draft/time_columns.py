@@ -87,6 +87,18 @@ def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str
     return order, f"Dates such as {text!r} are read {order}: see dates= in definitions.py."
 
 
+def readings(
+    column: Column, values: Values
+) -> dict[str, np.ndarray[tuple[int], np.dtype[np.int64]]]:
+    """The distinct times in each order that fits; none if the order does not matter."""
+    times = {}
+    for order in sorted(_fitting_orders(column, values)) if values.share(_TURNED) >= MOSTLY else ():
+        ordered = replace(column, format=replace(column.format, dates=order))
+        times[order] = _micros(ordered, values.without(_mistakes(ordered, values)[0]))
+    is_same = len(times) > 1 and len({each.tobytes() for each in times.values()}) == 1
+    return {} if is_same else times
+
+
 def _fitting_orders(column: Column, values: Values) -> set[str]:
     """The orders in which the fewest values are invalid."""
     mistakes, spans = {}, {}
@@ -121,7 +133,7 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
         finding = Finding("time")
         finding.read_as_empty(raw, [*errors, *values.placeholders], "not a time")
         far = _far_from_others(column, values, values.without(errors))
-        finding.read_as_empty(raw, far, "years away from all other times")
+        finding.read_as_empty(raw, far, "far from all other times")
         return finding
     text = next(iter(errors))
     what = f"{raw.place_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.clock_times import with_named_time_of_day, with_time_of_day
 from tondo.app.projects.draft.column_names import find_column, find_table, may_name
 from tondo.app.projects.draft.composed_times import (
     with_linked_time,
@@ -56,9 +57,10 @@ def read_time_options(
     *,
     is_forecast: bool,
 ) -> tuple[list[Table], TimeChoice]:
-    """Resolves ``[TABLE.]COLUMN``, ``[TABLE.]YEAR,MONTH,…``, ``none`` and ``TABLE=none``.
+    """Resolves ``[TABLE.]COLUMN``, parts such as ``DATE,TIME`` or ``YEAR,MONTH``, and ``none``.
 
-    The tables are returned with a column for each time that is held in parts. Raises BadInput.
+    ``TABLE=none`` is for a linked table. The tables are returned with a column for each time that
+    is held in parts. Raises BadInput.
     """
     by_name = {table.name: table for table in tables}
     main = by_name[predicted[0]]
@@ -68,7 +70,7 @@ def read_time_options(
             spelling = text.rpartition("=")[0].strip()
             table, name = find_table(tables, spelling) if spelling else main, ""
         else:
-            table, name = _time_column(text, tables, main, predicted)
+            table, name = _time_column(text, tables, main, predicted, guidance)
         if table.name != main.name and (usual := time_of_events(table)) != name:
             raise BadInput(
                 f"--time {text} cannot change the time of {table.name}, which is "
@@ -83,9 +85,26 @@ def read_time_options(
         by_name[main.name], times[main.name] = with_main_time(
             main, predicted[1], event_time(main), guidance, is_forecast=is_forecast
         )
+        if (time := times[main.name]) in main.columns:
+            reserved = _reserved(main, predicted, guidance)
+            by_name[main.name] = with_time_of_day(by_name[main.name], time, reserved, is_main=True)
     if times[main.name]:
-        by_name |= {t.name: with_linked_time(t) for t in tables if t.name not in times}
+        for table in (table for table in tables if table.name not in times):
+            reserved = _reserved(table, predicted, guidance)
+            by_name[table.name] = (
+                with_time_of_day(table, time, reserved, is_main=False)
+                if (time := time_of_events(table))
+                else with_linked_time(table)
+            )
     return [*by_name.values()], TimeChoice(times[main.name], timeless)
+
+
+def _reserved(table: Table, predicted: ColumnName, guidance: Guidance) -> set[str]:
+    """The columns of a table that other options name."""
+    keys = [(predicted[0], name) for name in guidance.key]
+    linked = [end for link in guidance.links for end in link]
+    columns = (predicted, *keys, *linked, *guidance.keep)
+    return {name for owner, name in columns if owner == table.name}
 
 
 def _is_none(text: str) -> bool:
@@ -93,7 +112,7 @@ def _is_none(text: str) -> bool:
 
 
 def _time_column(
-    spelling: str, tables: Sequence[Table], main: Table, predicted: ColumnName
+    spelling: str, tables: Sequence[Table], main: Table, predicted: ColumnName, guidance: Guidance
 ) -> tuple[Table, str]:
     is_one = any(_has_column(table, spelling) for table in tables)
     first, *others = [spelling] if is_one else [part.strip() for part in spelling.split(",")]
@@ -106,6 +125,20 @@ def _time_column(
                 f"--time names {predicted[1]}, which is the column to predict",
                 "Name another column with --time.",
             )
+        dates = [name for name in names if table.columns[name].dtype == "time"]
+        if dates and (len(names), len(dates)) != (2, 1):
+            raise BadInput(
+                f"{', '.join(names)} cannot be combined into a time",
+                f"Name {dates[0]} alone, or with one column of times of day such as 14:30.",
+            )
+        if dates:
+            (clock,) = set(names) - set(dates)
+            if clock in _reserved(table, predicted, guidance):
+                raise BadInput(
+                    f"{clock} becomes part of {dates[0]}, so no other option can name it",
+                    f"Leave {clock} out of --time, or out of the other option.",
+                )
+            return with_named_time_of_day(table, dates[0], clock), dates[0]
         return with_named_parts(table, names, is_main=table is main)
     if column.dtype != "time":
         times = [name for name, each in table.columns.items() if each.dtype == "time"]

@@ -69,6 +69,13 @@ def _not_linked(name: str, main: str, links: Links, reached: set[str]) -> str:
 def link_notes(main: str, links: Links) -> Iterator[str]:
     """Points out further links between tables that are already connected."""
     reached, linked = links.reachable(main), links.columns()
+    for link, other_column in links.parallel.items():
+        if link.tables <= reached:
+            linked.add(link.source)
+            yield (
+                f"Not linked: {'.'.join(link.source)}, which may refer to {link.target[0]} as "
+                f"{other_column} does. If it does, add --link {shlex.quote(str(link))}."
+            )
     for link in links.possible:
         if link.tables <= reached and link.source not in linked and link.is_likely:
             linked.add(link.source)
