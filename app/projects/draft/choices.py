@@ -107,7 +107,7 @@ def choose(
     for table, change in retyped.items():
         routes.changes.setdefault(table, []).insert(0, change)
     main = routes.tables[name]
-    outcome = outcome_of(main.columns[label])
+    outcome = outcome_of(main.columns[label], guidance.answer)
     time = times.column
     if not time:
         times.require_certain(main, is_main=True)
@@ -301,7 +301,7 @@ def _split(
     if subject is None or (time and (not subject.has_one_outcome or is_unique(main, subject.key))):
         by = [] if time else row_identity(main, outcome.column)
         return by, [random_split_note(main, by)] if by else []
-    why = f", as they share their {outcome.column.name}" if subject.has_one_outcome else ""
+    why = f", as they tend to share their {outcome.column.name}" if subject.has_one_outcome else ""
     return subject.key, [*group_split_notes(main, subject.key, why)]
 
 
