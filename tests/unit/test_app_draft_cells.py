@@ -164,3 +164,14 @@ def test_a_second_column_with_the_same_keys_is_offered(draft: Drafter, random: R
     said = draft(tables, link="flights.origin=airports.faa").said
     for line in ("each origin from airports", "each dest from airports", "what weather had"):
         assert line in said
+
+
+def test_reasons_for_leaving_out_a_column_have_its_numbers(draft: Drafter, random: Random) -> None:
+    """Many values are not unique ones, and a column with blanks is not constant."""
+    titles = [f"job {number}" for number in random.integers(0, 700, ROWS)]
+    marks = np.where(random.random(ROWS) < 0.3, "x", "")
+    tables = {"loans": loans(random, title=titles, gift=marks)}
+    said = draft(tables).said
+    assert f"title, because it has too many different values: {len(set(titles))} in {ROWS}" in said
+    assert f"gift, because it has one value in {(marks == 'x').sum()} rows" in said
+    assert draft(tables, keep="gift").reads("gift")

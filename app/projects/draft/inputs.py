@@ -88,21 +88,30 @@ def _leak(
     if why := evidence.leak(take(column, evidence.rows), is_id=is_row_id(column)):
         return why
     if comes_with(column, evidence.outcome.column):
-        return f"it is only filled in when {evidence.outcome.column.name} is"
+        return f"it is empty in nearly the same rows as {evidence.outcome.column.name}"
     keys = (key for key, outcomes in groups.items() if not is_id and outcomes.include(column))
     return next((screening.computed_from_outcome([key]) for key in keys), "")
 
 
 def _useless(table: Table, column: Column, time: str) -> str:
     if time and column.dtype == "time":
-        if later_share(column, table.columns[time], or_equal=True) > 0.5:
-            return f"it is later than {time}"
+        if (share := later_share(column, table.columns[time], or_equal=True)) > 0.5:
+            return f"it is not before {time} in {share:.0%} of the rows that have both"
         if later_share(column, table.columns[time]) > _OFTEN:
             return f"it is often later than {time}"
+    if not column.known:
+        return "it has no values"
+    if column.distinct < 2 and column.known < table.rows:
+        return (
+            f"it has one value in {column.known:,} rows and is empty in the other "
+            f"{table.rows - column.known:,}. If that matters, add --keep {column.name}"
+        )
     if column.distinct < 2:
         return "it has the same value in all rows"
     if is_row_id(column) or (column.dtype == "str" and column.distinct > column.known // 2):
-        return "it is unique in nearly every row"
+        if column.distinct >= 0.98 * table.rows:
+            return "it is unique in nearly every row"
+        return f"it has too many different values: {column.distinct:,} in {column.known:,} cells"
     return ""
 
 

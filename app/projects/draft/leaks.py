@@ -73,10 +73,11 @@ class Evidence:
             return why
         is_known = ~np.isnan(values)
         if self.implies_outcome(is_known):
-            return f"{name} is only filled in for one value of {self.outcome.column.name}"
+            return f"{name} is filled in almost only for one value of {self.outcome.column.name}"
         is_amount = is_number(column) and column.distinct > 2 and (values == 0).any()
         if is_amount and self.implies_outcome(is_known & (values != 0)):
-            return f"{name} is zero except for one value of {self.outcome.column.name}"
+            label = self.outcome.column.name
+            return f"{name} is nearly always zero or empty except for one value of {label}"
         return ""
 
     def implies_outcome(self, is_marked: Mask) -> bool:

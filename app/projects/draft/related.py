@@ -429,7 +429,7 @@ class Related:
         self._require_harmless(is_listed, source or table)
         if not (time or source) and self._evidence.implies_outcome(~is_listed):
             name = self._evidence.outcome.column.name  # as when former customers are deleted
-            self._require_kept(table, f"it only lacks rows for one value of {name}")
+            self._require_kept(table, f"nearly all rows that it lacks have one value of {name}")
         names = [
             n for n, c in table.columns.items() if c.known and n not in (*join.other_columns, time)
         ]
