@@ -15,6 +15,7 @@ from tondo.features.clock import Clock
 from tondo.features.plan import select_outputs
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, write_split
+from tondo.training.elsewhere import IMPORTED
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation import evaluate as measure
 from tondo.training.package import Bins, Package, PackageContent, bins_of, write_package
@@ -27,11 +28,13 @@ from tondo.training.package.columns import (
     numeric_outputs,
     text_outputs,
 )
+from tondo.training.package.output_matching import OutputOptions
 from tondo.training.package.package import compiler_for
 from tondo.training.package.runtimes import FILES, open_runtime
 from tondo.training.progress import Progress, Report
 from tondo.training.retrieval import item_places, items_of, judged
 from tondo.training.spine import not_learnable
+from tondo.training.trainers.named_outputs import with_named_columns
 from tondo.training.trainers.port import FittedModel, Trainer, TrainingJob
 from tondo.training.training_rows import combined, recency_weights
 
@@ -121,6 +124,8 @@ def fit(context: RunContext, dataset: Dataset) -> FittedModel:
 
 def assemble(context: RunContext, dataset: Dataset, fitted: FittedModel) -> Package:
     """Packages the model with sample rows from the test split and the baseline for drift."""
+    if IMPORTED not in context.model.parameters:  # an import has matched them, with its options
+        fitted = with_named_columns(fitted, dataset, OutputOptions(context.model.spine.labels()))
     if fitted.columns:
         prepare = compiler_for(fitted.framework)(dataset.plan, fitted.columns)
         dataset = dataset.reading(fitted.columns, lambda part: prepare(part.table))

@@ -66,7 +66,7 @@ def import_file(
             raise BadInput(what, "Leave out --trust: other files have no signature.")
         return run_here(platform, request, advance)
     options = request.project, request.promote, request.fill, request.positive_class
-    if any(options) or request.classes or request.learned_until is not None:
+    if any(options) or request.classes or request.model_output or request.learned_until is not None:
         raise BadInput(
             f"{request.file.name} is an exported version, which was evaluated where it was trained",
             "Leave out all options but --trust. Promote it with tondo models promote.",

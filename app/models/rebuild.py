@@ -41,6 +41,7 @@ from tondo.training.package.samples import scores_of
 from tondo.training.provenance import CodeState, code_state, environment
 from tondo.training.run import RunInputs, RunPorts, run_steps
 from tondo.training.trainers.estimators.opaque import trusting_probes
+from tondo.training.trainers.named_outputs import rebuilding
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -209,7 +210,7 @@ def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> dict
             lambda progress: advance(progress.step, progress.done, progress.total),
         )
         inputs = RunInputs(run.folder.name, {version.service: run.frame}, run.folder, CodeState(""))
-        with trusting_probes(version.framework != "python"):
+        with trusting_probes(version.framework != "python"), rebuilding():
             outputs = run_steps(run.model, inputs, ports, "assemble").outputs
         package = outputs["assemble"].value
         if package.digest != version.digest:

@@ -43,7 +43,8 @@ class RunRequest:
     would repeat a version makes none. With ``search``, the best settings are found first.
     ``fill`` takes the place of missing values in a ``file`` that cannot read those, and
     ``learned_until`` (UTC µs) is when the newest row happened that it learned from, if known.
-    ``positive_class`` and ``classes`` say what the classes of a ``file`` mean.
+    ``positive_class`` and ``classes`` say what the classes of a ``file`` mean, and ``model_output``
+    which of its outputs to serve.
     """
 
     family: str
@@ -63,6 +64,7 @@ class RunRequest:
     learned_until: int | None = None
     positive_class: str = ""
     classes: Sequence[str] = ()
+    model_output: str = ""
 
     def __post_init__(self) -> None:
         if self.promote and self.is_trial:

@@ -71,6 +71,7 @@ def importing(
     """
     from tondo.training.package.class_matching import ClassOptions
     from tondo.training.package.intake import inputs_of
+    from tondo.training.package.output_matching import OutputOptions
     from tondo.training.trainers.estimators.pickled import is_pickle
     from tondo.training.trainers.given import ImportOptions
 
@@ -79,22 +80,22 @@ def importing(
     classes = ClassOptions(label, request.positive_class, tuple(request.classes))
     if not is_pickle(file):
         model = with_inputs_of(file, inputs_of(file), model, plan)
-    return replace(
-        model, train=partial(_import, file, ImportOptions(request.fill, classes, logged))
-    )
+    chosen = tuple(filter(None, map(str.strip, request.model_output.split(","))))
+    outputs = OutputOptions(model.spine.labels(), chosen)
+    options = ImportOptions(request.fill, classes, logged, outputs)
+    return replace(model, train=partial(_import, file, options))
 
 
 def _import(
     file: Path, options: ImportOptions, context: RunContext, dataset: Dataset
 ) -> FittedModel:
     from tondo.training.spine import not_learnable
-    from tondo.training.trainers.estimators.pickled import is_pickle, model_in
-    from tondo.training.trainers.given import file_model
+    from tondo.training.trainers.importing import import_model_file
 
     labels = np.concatenate([split.label for split in dataset.splits().values()])
     if dataset.answer.kind == "probability" and not np.isin(labels, (0, 1)).all():
         raise not_learnable(context.model, np.unique(labels).tolist())
-    return (model_in if is_pickle(file) else file_model)(file, dataset, options)
+    return import_model_file(file, dataset, options)
 
 
 def noting_unused(model: CanvasModel, family: CanvasModel, plan: ServicePlan) -> CanvasModel:

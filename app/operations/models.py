@@ -111,6 +111,7 @@ class Import(BaseModel):
     trust: Sequence[str] = ()
     positive_class: Annotated[str, Field(alias="positiveClass")] = ""
     classes: Sequence[str] = ()
+    model_output: Annotated[str, Field(alias="modelOutput")] = ""
 
 
 @operation("GET", "/models", Role.VIEWER, Scope.CHOSEN)
@@ -304,6 +305,7 @@ def import_model(
         fill=request.fill,
         positive_class=request.positive_class,
         classes=tuple(request.classes),
+        model_output=request.model_output,
         learned_until=read_as_of(request.learned_until) if request.learned_until else None,
     )
     return import_file(platform, run, request.trust, advance)

@@ -378,6 +378,12 @@ def import_model(
         typer.Option(metavar="A,B,…", help="The family's classes in the order of the model's."),
     ] = "",
     output: OutputOption = Output.table,
+    model_output: Annotated[
+        str,
+        typer.Option(
+            metavar="NAME,…", help="The output to serve, or one for each part of the answer."
+        ),
+    ] = "",
 ) -> None:
     """Register a model that was trained elsewhere.
 
@@ -393,6 +399,7 @@ def import_model(
         fill=fill,
         positive_class=positive_class,
         classes=[name.strip() for name in classes.split(",")] if classes else (),
+        model_output=model_output,
     )
     show_one(done, output, lambda: _import_text(done))
 

@@ -30,8 +30,9 @@ from tests.unit.test_training_generated_models import imported, in_a_batch, prep
 from tondo.features import col
 from tondo.features.errors import BadInput, TondoError
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.package.class_matching import ClassOptions, confirm_match, match_classes
+from tondo.training.package.class_matching import ClassOptions, match_classes
 from tondo.training.package.contributions import contributions
+from tondo.training.package.output_matching import outputs_remark
 from tondo.training.package.own_code.estimator import answers
 from tondo.training.trainers.estimators import converters, pickled
 
@@ -349,10 +350,10 @@ def test_the_hint_suggests_no_order_of_classes() -> None:
 
 def test_targets_that_are_matched_by_position_are_remarked_on() -> None:
     """Nothing in a model says which output is which target."""
-    rows = np.zeros((3, 2))
-    remark = confirm_match(None, Answer("values", ("width", "height")), rows, rows)
-    assert "by position, as width, height" in remark
-    assert not confirm_match(None, Answer("value"), rows[:, 0], rows[:, 0])
+    assert "by position, as width, height" in outputs_remark(
+        (), Answer("values", ("width", "height"))
+    )
+    assert not outputs_remark((), Answer("value"))
 
 
 @pytest.mark.parametrize("form", ["file", "estimator", "booster"])

@@ -30,9 +30,9 @@ X = np.random.default_rng(0).random(40)
 SIZES = Answer("classes", ("large", "medium", "small"))
 
 
-def predictor(predict: Predict, answer: Answer = PROBABILITY, strict: bool = True) -> Predictor:
+def predictor(predict: Predict, answer: Answer = PROBABILITY) -> Predictor:
     """What asks a class with this method in its process."""
-    about = {"columns": {"x": NUMBER}, "answer": answer.data(), "strict_names": strict}
+    about = {"columns": {"x": NUMBER}, "answer": answer.data()}
     return Predictor(SimpleNamespace(predict=predict), about)
 
 
@@ -104,18 +104,22 @@ def test_columns_are_matched_by_name(container: str, answer: Answer, names: Any)
     np.testing.assert_array_equal(ask(X[:, None], {}), np.outer(X, [1, 2, 3]))
 
 
-def test_columns_with_other_names_are_refused() -> None:
-    """Earlier packages keep their answers, unless a name contradicts its position."""
+def test_registered_versions_keep_reading_other_names_by_position() -> None:
+    """Unless a name contradicts its position."""
 
-    def ask(*names: Any, strict: bool) -> Any:
-        model = predictor(lambda rows: pd.DataFrame(parts(rows, *names)), SIZES, strict)
+    def ask(*names: Any) -> Any:
+        model = predictor(lambda rows: pd.DataFrame(parts(rows, *names)), SIZES)
         return model.predict(np.ones((1, 1)), {}).tolist()
 
-    assert ask(0, 1, 2, strict=True) == ask("S", "L", "M", strict=False) == [[3, 1, 2]]
-    with pytest.raises(ValueError, match="columns S, L, M, but the answer has large, medium"):
-        ask("S", "L", "M", strict=True)
+    assert ask(0, 1, 2) == ask("S", "L", "M") == [[3, 1, 2]]
     with pytest.raises(ValueError, match="give them these names"):
-        ask("small", "L", "M", strict=False)
+        ask("small", "L", "M")
+
+
+def test_a_masked_answer_is_missing() -> None:
+    """The number under the mask is not served."""
+    ask = predictor(lambda rows: np.ma.masked_greater(rows.x.to_numpy(), 0.5)).predict
+    np.testing.assert_array_equal(ask(X[:, None], {}), np.where(X > 0.5, np.nan, X))
 
 
 def check(predict: Predict) -> None:

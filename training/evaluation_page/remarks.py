@@ -15,6 +15,8 @@ from tondo.training.leaks import TOO_GOOD, is_named_like_an_id, leak
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import feature_names, inputs_of
+from tondo.training.package.own_code.main import NUMBER
+from tondo.training.package.own_code.values import coding, kinds_of
 from tondo.training.precision import lost_precision
 
 _ENOUGH_ROWS = 5_000
@@ -31,7 +33,17 @@ def remarks(model: CanvasModel, dataset: Dataset, package: Package) -> list[str]
     ]
 
 
+def _with_package_columns(dataset: Dataset, package: Package) -> Dataset:
+    """The dataset with the package's columns as numbers; an imported model has its own order."""
+    if not package.has_own_code:
+        return dataset.read_by(package)
+    columns = package.manifest.columns
+    numbers = coding(package.plan, columns)
+    return dataset.reading(columns, lambda part: numbers(package.prepare_table(part.table)))
+
+
 def _of_features(dataset: Dataset, package: Package) -> Iterator[str]:
+    dataset = _with_package_columns(dataset, package)
     splits, train = dataset.splits(), dataset.train
     some = slice(None, None, max(1, len(train.label) // _ENOUGH_ROWS))
     outcome = train.label[some].reshape(len(train.label[some]), -1)
@@ -39,9 +51,12 @@ def _of_features(dataset: Dataset, package: Package) -> Iterator[str]:
         outcome = (outcome == np.arange(len(dataset.answer.names))).astype(np.float64)
     asked = {request.view.name for request in dataset.plan.requests}
     columns = package.manifest.columns
+    kinds = kinds_of(package.plan, columns)
     for name, place, column in zip(
         feature_names(package), inputs_of(package), columns, strict=True
     ):
+        if package.has_own_code and kinds[column.name] != NUMBER and column.categories is None:
+            continue  # lists and free texts have no numbers to look at
         if why := lost_precision(name, column, package.plan, [s.table for s in splits.values()]):
             yield why
         else:

@@ -70,9 +70,13 @@ class Answer:
                 )
             return
         hint = (
-            "If these are log-odds, let the model return probabilities: in XGBoost, with the "
-            "objective binary:logistic. Or declare what it returns: answer='value'."
+            "If these are log-odds, add a sigmoid to the model, or train it with a logistic "
+            "objective such as binary:logistic. Or declare what it returns: answer='value'."
         )
+        if self.kind == "classes":
+            hint = (
+                "If these are logits, add a softmax to the model, so that it returns probabilities."
+            )
         if math.isnan(wrong):
             hint = "Let the model handle missing and extreme values, e.g. by filling them in."
         raise DamagedData(f"the model answers {wrong:.4g}, which is not a probability", hint)

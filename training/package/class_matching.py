@@ -18,7 +18,7 @@ from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import computed
 from tondo.training.package.file_columns import listed
 
-_TRUE, _FALSE = ("1", "true", "t", "yes", "y"), ("0", "-1", "false", "f", "no", "n")
+TRUE_WORDS, _FALSE = ("1", "true", "t", "yes", "y"), ("0", "-1", "false", "f", "no", "n")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -26,12 +26,14 @@ class ClassOptions:
     """What is known about a model's classes apart from their names.
 
     ``label`` is the family's label. ``positive`` and ``classes`` are the options
-    ``--positive-class`` and ``--classes``.
+    ``--positive-class`` and ``--classes``. ``signed`` are the indexes that MLflow's output
+    signature gives the parts of the answer; they count if the model only numbers its classes.
     """
 
     label: Expr | None = None
     positive: str = ""
     classes: tuple[str, ...] = ()
+    signed: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,14 +75,8 @@ def match_classes(
 def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labels: Floats) -> str:
     """Tests a match with the matched scores of labeled rows, and returns a remark or "".
 
-    Raises BadInput if the rows contradict a match that was only assumed. Several targets have no
-    match, as models do not name them; the remark says how they are read.
+    Raises BadInput if the rows contradict a match that was only assumed.
     """
-    if answer.kind == "values" and not answer.is_single:
-        return (
-            f"its outputs are matched with the targets by position, as {listed(answer.names)}. If "
-            "it was fitted in another order, reorder the label in model.py and import it again"
-        )
     if match is None or match.is_chosen:
         return ""
     if answer.kind == "probability":
@@ -102,9 +98,14 @@ def confirm_match(match: ClassMatch | None, answer: Answer, scores: Floats, labe
     )
 
 
-def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
+def is_reversed(scores: Floats, labels: Floats) -> bool:
+    """Whether the scores of positive rows are lower than those of negative rows."""
     positive, negative = scores[labels == 1], scores[labels == 0]
-    if not (positive.size and negative.size) or positive.mean() >= negative.mean():
+    return bool(positive.size and negative.size and positive.mean() < negative.mean())
+
+
+def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
+    if not is_reversed(scores, labels):
         return ""
     what = "the model's scores are lower for positive rows than for negative ones"
     if match.is_assumed:
@@ -116,7 +117,7 @@ def _confirm_positive(match: ClassMatch, scores: Floats, labels: Floats) -> str:
 
 
 def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMatch:
-    names, keys = [str(each) for each in classes], [_key(each) for each in classes]
+    names, keys = [str(each) for each in classes], [class_key(each) for each in classes]
     if len(classes) < 2:
         raise BadInput(f"the model knows only the class {names[0]}", "Fit it on both classes.")
     if options.positive:
@@ -127,13 +128,17 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
                 f"Set --positive-class to one of {listed(names)}.",
             )
         return ClassMatch((index,), is_chosen=True)
-    by_label = _true_classes(options.label, classes)
+    by_label = true_classes(options.label, classes)
     if sorted(keys) == ["0", "1"]:
+        if options.signed:
+            return ClassMatch(options.signed)
         # With a label like col("paid") == 0, it may have been fitted on the label or on the column.
         return ClassMatch((keys.index("1"),), is_assumed=by_label == [keys.index("0")])
     if len(by_label) == 1:
         return ClassMatch((by_label[0],))
-    true, false = ([i for i, key in enumerate(keys) if key in words] for words in (_TRUE, _FALSE))
+    true, false = (
+        [i for i, key in enumerate(keys) if key in words] for words in (TRUE_WORDS, _FALSE)
+    )
     if len(classes) == 2 and len(true) == len(false) == 1:
         return ClassMatch((true[0],))
     raise BadInput(
@@ -144,7 +149,7 @@ def _match_positive(classes: Sequence[object], options: ClassOptions) -> ClassMa
     )
 
 
-def _true_classes(label: Expr | None, classes: Sequence[object]) -> list[int]:
+def true_classes(label: Expr | None, classes: Sequence[object]) -> list[int]:
     """The classes for which a label like ``col("status") == "fraud"`` is true."""
     if label is None or isinstance(label, Col) or len(set(label.names())) != 1:
         return []
@@ -178,8 +183,8 @@ def _match_all(
     indexes = [index for name in family if (index := _index_of(name, names)) is not None]
     if len(set(indexes)) == len(family):
         return ClassMatch(tuple(indexes))
-    if [_key(name) for name in names] == [str(code) for code in range(len(names))]:
-        return ClassMatch(tuple(range(len(names))), is_assumed=True)
+    if [class_key(name) for name in names] == [str(code) for code in range(len(names))]:
+        return ClassMatch(options.signed or tuple(range(len(names))), is_assumed=not options.signed)
     raise BadInput(
         f"the model has the classes {listed(names)}, but the family's training rows have "
         f"{listed(family)}",
@@ -199,11 +204,11 @@ def _index_of(name: str, names: Sequence[str]) -> int | None:
     """The index of a name, or else of its only other spelling, such as 1.0 for 1."""
     if name in names:
         return names.index(name)
-    same = [index for index, other in enumerate(names) if _key(other) == _key(name)]
+    same = [index for index, other in enumerate(names) if class_key(other) == class_key(name)]
     return same[0] if len(same) == 1 else None
 
 
-def _key(name: object) -> str:
+def class_key(name: object) -> str:
     """The same text for all spellings of a class: True, "true", 1 and 1.0 are "1"."""
     text = str(name).strip().lower()
     with suppress(ValueError):

@@ -34,6 +34,11 @@ KINDS = {
 _ALL_SCORES = Answer("embedding", width=1)
 """An answer for which a runtime returns all scores of a row."""
 _EXTREME = 1e30
+_TORCH_SUFFIXES = (".bin", ".ckpt", ".pt", ".pt2", ".pth")
+_TORCH_HINT = (
+    "Export the network with torch.onnx.export, save it with mlflow.pytorch, or load it in a class "
+    "for custom_model."
+)
 _ANY_WIDTH = 1 << 20
 """The number of columns for checking a model that does not declare its own."""
 
@@ -64,6 +69,7 @@ class Expected:
     ``classes`` are the indexes of the model's classes in the order of the answer, and
     ``has_classes`` says that the file names them. ``missing_texts`` has what an ONNX model reads
     for a missing text, by input. ``rounds`` are those of XGBoost to keep, as in ``rewrite``.
+    ``outputs`` are those of an ONNX model to serve; by default, their names decide.
     """
 
     columns: int
@@ -75,6 +81,7 @@ class Expected:
     has_classes: bool = False
     missing_texts: Mapping[str, str] | None = None
     rounds: int | None = None
+    outputs: Sequence[str] = ()
 
 
 def take_in(path: Path, expected: Expected) -> GivenModel:
@@ -100,7 +107,9 @@ def _ask(path: Path, *arguments: str) -> bytes:
     if path.suffix.lower() not in KINDS:
         raise BadInput(
             f"{path.name} is not a supported type of model file",
-            f"Save it as one of {', '.join(KINDS)}, or with joblib as .joblib.",
+            _TORCH_HINT
+            if path.suffix.lower() in _TORCH_SUFFIXES
+            else f"Save it as one of {', '.join(KINDS)}, or with joblib as .joblib.",
         )
     if not path.is_file():
         raise NotFound(f"there is no file {path}")
@@ -111,9 +120,12 @@ def _ask(path: Path, *arguments: str) -> bytes:
     except Unfinished as error:
         raise Unfinished(f"{path.name} could not be checked: {error.what}", error.hint) from None
     except DamagedData as error:
+        hint = error.hint or "Save it again with the library that made it. Nothing was registered."
+        if KINDS[path.suffix.lower()] == "torch" and "module" in error.what:
+            hint = _TORCH_HINT
         raise DamagedData(
             f"{path.name} was rejected: {error.what.replace(path.name, 'it', 1)}",
-            error.hint or "Save it again with the library that made it. Nothing was registered.",
+            hint,
         ) from None
 
 
@@ -207,7 +219,7 @@ def _write_onnx(path: Path, file: Path, expected: Expected) -> None:
     from tondo.training.package.onnx_models import with_classes, with_fill, with_scores_last
 
     answer = expected.answer
-    content = with_scores_last(_checked_onnx(path, file.parent, expected), answer)
+    content = with_scores_last(_checked_onnx(path, file.parent, expected), answer, expected.outputs)
     file.write_bytes(content)
     fill = _needed_fill(path, file.parent, expected) if expected.fills_as_needed else expected.fill
     if fill is not None and not np.isnan(fill).all():
@@ -255,8 +267,9 @@ def _try(runtime: Runtime, expected: Expected) -> None:
     scores = _scores(runtime, matrix)
     if scores.shape != answer.shape(len(matrix)):
         raise _wrong_width(scores.size // len(matrix), answer)
-    is_extreme = (np.abs(matrix) > _EXTREME).any(axis=1)
-    if not np.isfinite(scores[np.isnan(matrix).any(axis=1) & ~is_extreme]).all():
+    # Without the extreme rows, which would spoil all scores of a model that mixes its rows.
+    gaps = matrix[np.isnan(matrix).any(axis=1) & ~(np.abs(matrix) > _EXTREME).any(axis=1)]
+    if not np.isfinite(_scores(runtime, gaps)).all():
         raise DamagedData(
             "its score for a row with missing values is not a number",
             "Put the medians of the training rows in their place: --fill median"

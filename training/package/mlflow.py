@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -40,13 +40,14 @@ class Logged:
 
     ``columns`` are the names in its signature, and ``types`` MLflow's types for them. ``method`` is
     that of a scikit-learn estimator. XGBoost predicts with the first ``rounds``, with all if that
-    is 0, and up to the best one if it is None.
+    is 0, and up to the best one if it is None. ``outputs`` are the names of the result's columns.
     """
 
     columns: tuple[str, ...] = ()
     types: Mapping[str, str] = field(default_factory=dict)
     method: str = "predict"
     rounds: int | None = None
+    outputs: tuple[str, ...] = ()
 
 
 def file_in(folder: Path, scratch: Path) -> Path:
@@ -95,8 +96,13 @@ def _logged(about: Mapping[str, Any], flavour: str) -> Logged | None:
     types = {
         str(c["name"]): str(c["type"]) for c in inputs if "name" in c and c["type"] != "tensor"
     }
+    # ONNX names its tensors itself.
+    columns = _column_names(inputs, has_tensors=flavour != "onnx")
+    outputs = _column_names(
+        json.loads(signature.get("outputs") or "[]"), has_tensors=flavour != "onnx"
+    )
     if flavour != "xgboost":
-        return Logged(tuple(types), types, method)
+        return Logged(columns, types, method, outputs=outputs)
     model_class = about["flavors"][flavour].get("model_class", "xgboost.core.Booster")
     defaults = {
         each["name"]: each["default"] for each in json.loads(signature.get("params") or "[]")
@@ -106,7 +112,16 @@ def _logged(about: Mapping[str, Any], flavour: str) -> Logged | None:
         return None
     # Unlike the estimators, a Booster does not stop at its best round.
     rounds = int(last) if last or model_class.endswith(".Booster") else None
-    return Logged(tuple(types), types, method, rounds)
+    return Logged(columns, types, method, rounds, outputs)
+
+
+def _column_names(specs: Sequence[Mapping[str, Any]], *, has_tensors: bool) -> tuple[str, ...]:
+    """The names in one side of a signature. Several tensors of one number count as columns."""
+    shapes = [spec["tensor-spec"]["shape"] for spec in specs if spec["type"] == "tensor"]
+    are_columns = has_tensors and len(shapes) > 1 and all(s[1:] in ([], [1]) for s in shapes)
+    if shapes and not are_columns:
+        return ()
+    return tuple(str(spec["name"]) for spec in specs if spec.get("name") is not None)
 
 
 @contextmanager
@@ -139,6 +154,7 @@ def _extracted(file: Path, folder: Path) -> tuple[Path, Logged]:
                 dict(about.get("types", {})),
                 str(about.get("method", "predict")),
                 None if rounds is None else int(rounds),
+                tuple(map(str, about.get("outputs", ()))),
             )
     except (BadZipFile, IsADirectoryError, KeyError, TypeError, ValueError) as error:
         hint = "Import the folder that MLflow saved."

@@ -19,7 +19,7 @@ from tondo.features.errors import DamagedData
 from tondo.training.package.columns import OTHER
 
 _MATRIX = "tondo_matrix"
-_UNSEEN = "tondo: any other text"
+UNSEEN = "tondo: any other text"
 _TEXT_LISTS = ("cats_strings", "keys_strings")
 _READS_WORDS = ("RegexFullMatch", "StringNormalizer", "StringSplit", "TfIdfVectorizer", "Tokenizer")
 _FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
@@ -81,6 +81,15 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
     ]
 
 
+def fills_empty_texts(content: bytes) -> bool:
+    """Whether a model looks for "" alone, as an imputer does for which that is a missing text."""
+    graph = onnx.load_model_from_string(content).graph
+    attributes = [each for node in graph.node for each in node.attribute]
+    lists = [each.strings for each in attributes if each.name == "keys_strings"]
+    lists += [tensor.string_data for tensor in (*graph.initializer, *(a.t for a in attributes))]
+    return any(list(texts) == [b""] for texts in lists)
+
+
 def with_one_input(
     content: bytes, width: int, missing: Mapping[str, str] | None = None, *, is_exact: bool = False
 ) -> bytes:
@@ -139,7 +148,7 @@ class _Builder:
             return
         texts = []
         for index, column in columns:
-            table = [*(column.texts or ()), _UNSEEN, missing.get(column.name, "")]
+            table = [*(column.texts or ()), UNSEEN, missing.get(column.name, "")]
             code = self._node("Cast", self._gather([index], is_flat), to=TensorProto.FLOAT)
             last = self._constant(np.array(len(table) - 1, np.float32))
             code = self._node("Where", self._node("IsNaN", code), last, code)

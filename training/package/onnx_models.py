@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Any
 
@@ -12,6 +13,14 @@ from onnx import TensorProto, helper, numpy_helper
 from tondo.features.errors import DamagedData
 from tondo.training.package.answer import Answer
 from tondo.training.package.onnx_inputs import graph_inputs, require_opset
+from tondo.training.package.output_matching import (
+    OutputOptions,
+    chosen_outputs,
+    main_output,
+    match_outputs,
+    named_like_label,
+    unmatched_outputs,
+)
 
 _ML = "ai.onnx.ml"
 _FILLED = "tondo_filled"
@@ -38,33 +47,89 @@ def _labels(graph: Any) -> list[Any]:
     return []
 
 
-def with_scores_last(content: bytes, answer: Answer) -> bytes:
-    """The model with its scores as a tensor in its last output, which is what runtimes read.
+def output_names(content: bytes) -> list[str]:
+    """The names of all outputs of a model."""
+    return [each.name for each in onnx.load_model_from_string(content).graph.output]
+
+
+def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> list[str]:
+    """The outputs to serve: one with all scores, or one for each part of the answer or class.
+
+    Empty if it has no floats. Raises BadInput if the names contradict the family or leave a choice.
+    """
+    graph = onnx.load_model_from_string(content).graph
+    if options.chosen:
+        chosen_outputs([each.name for each in graph.output], options)
+        if len(options.chosen) not in (1, len(answer.names)):
+            raise unmatched_outputs([each.name for each in graph.output], answer)
+        return list(options.chosen)
+    maps = {node.output[0] for node in graph.node if node.op_type == "ZipMap"}
+    widths = {
+        each.name: _width(each)
+        for each in graph.output
+        if each.name in maps or each.type.tensor_type.elem_type in _FLOATS
+    }
+    # With zipmap="columns", skl2onnx names an output for each class by its type and its label.
+    labels = [str(label) for label in _labels(graph)]
+    by_class = [name for label in labels for name in widths if name[1:] == label]
+    if by_class and len(by_class) == len(labels):
+        return by_class
+    parts = len(answer.names) or answer.width or 1
+    columns = [name for name, width in widths.items() if width <= 1]
+    if (
+        answer.names
+        and len(columns) >= parts
+        and (indexes := match_outputs(columns, answer, options))
+    ):
+        return [columns[index] for index in indexes]
+    if answer.kind == "quantiles" and len(columns) == len(widths) == parts:
+        return columns  # their order cannot be wrong, because quantiles are sorted
+    fitting = {0, parts, *((2, len(labels)) if answer.kind == "probability" else ())}
+    names = [name for name, width in widths.items() if width in fitting] or list(widths)
+    if names and not (indexes := main_output(names, answer, options)):
+        raise unmatched_outputs(list(widths), answer)
+    return [names[indexes[0]]] if names else []
+
+
+def served_classes(
+    content: bytes, outputs: Sequence[str], answer: Answer, options: OutputOptions
+) -> Sequence[Any]:
+    """The classes that the scores of the served outputs stand for; empty if none are named."""
+    graph = onnx.load_model_from_string(content).graph
+    labels = _labels(graph)
+    is_by_class = [name[1:] for name in outputs] == [str(label) for label in labels]
+    if len(outputs) > 1 and (options.chosen or not is_by_class):
+        return answer.names if answer.kind == "classes" else ()
+    is_one_number = [_width(each) for each in graph.output if each.name in outputs] == [1]
+    if is_one_number and (options.chosen or named_like_label(outputs, answer, options)):
+        return ()
+    return labels
+
+
+def _width(output: Any) -> int:
+    """How many numbers an output has for a row; 0 if it does not say."""
+    sizes = [size.dim_value for size in output.type.tensor_type.shape.dim]
+    return math.prod(sizes[1:]) if sizes else 0
+
+
+def with_scores_last(content: bytes, answer: Answer, outputs: Sequence[str] = ()) -> bytes:
+    """The model with these outputs as a tensor in its last output, which is what runtimes read.
 
     Raises DamagedData if it returns classes, but not their probabilities.
     """
+    outputs = outputs or served_outputs(content, answer, OutputOptions())
     model = onnx.load_model_from_string(content)
-    graph, labels = model.graph, [str(label) for label in _labels(model.graph)]
+    graph = model.graph
+    names = [each.name for each in graph.output]
     _remove_maps(graph)
-    floats = [each.name for each in graph.output if each.type.tensor_type.elem_type in _FLOATS]
-    # With zipmap="columns", skl2onnx names an output for each class by its type and its label.
-    by_class = [name for label in labels for name in floats if name[1:] == label]
-    by_name = [name for name in answer.names if name in floats and answer.kind == "values"]
-    probabilities = [name for name in floats if "prob" in name.lower()]
-    wants_probabilities = answer.kind in ("probability", "classes")
-    if by_name and len(by_name) == len(answer.names):
-        _append_joined(model, by_name)
-    elif by_class and len(by_class) == len(labels):
-        _append_joined(model, by_class)
-    elif floats:
-        is_named = wants_probabilities and probabilities
-        scores = (
-            probabilities[-1] if is_named else "variable" if "variable" in floats else floats[-1]
-        )
-        outputs = sorted(graph.output, key=lambda output: output.name == scores)
+    scores = [graph.output[names.index(name)].name for name in outputs]
+    if len(scores) > 1:
+        _append_joined(model, scores)
+    elif scores:
+        ordered = sorted(graph.output, key=lambda output: output.name == scores[0])
         del graph.output[:]
-        graph.output.extend(outputs)
-    elif wants_probabilities:
+        graph.output.extend(ordered)
+    elif answer.kind in ("probability", "classes"):
         raise DamagedData(
             "it returns classes, but not their probabilities",
             "Export it with an output of probabilities.",

@@ -19,7 +19,7 @@ from tondo.training.package.child import with_retries
 from tondo.training.package.columns import MatrixColumn, category_sizes
 from tondo.training.package.digest import tree_digest
 from tondo.training.package.manifest import Manifest, Parity
-from tondo.training.package.own_code.checks import check_names, check_not_classes, unusable_results
+from tondo.training.package.own_code.checks import check_not_classes, unusable_results
 from tondo.training.package.own_code.independence import check_independence
 from tondo.training.package.package import (
     BASELINE,
@@ -111,7 +111,6 @@ def _checked_scores(
     content.answer.check(tested)
     if content.framework == "python":
         check_independence(runtime, samples, sampled)
-        check_names(folder / FILES["python"], content.answer, samples)
         check_not_classes(folder / FILES["python"], content.answer, tested)
     return sampled, tested
 

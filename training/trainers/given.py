@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -33,14 +34,21 @@ from tondo.training.package.file_columns import listed
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
 from tondo.training.package.intake import KINDS, Expected, GivenModel, take_in
 from tondo.training.package.mlflow import Logged
+from tondo.training.package.output_matching import (
+    OutputOptions,
+    check_positive_output,
+    outputs_remark,
+)
+from tondo.training.package.own_code.independence import check_independence
 from tondo.training.package.parity import FLOAT32_TOLERANCE
-from tondo.training.package.runtimes import FILES, open_runtime
+from tondo.training.package.runtimes import FILES, Runtime, open_runtime
 from tondo.training.package.structure import read_booster
 from tondo.training.trainers.port import FittedModel
 
 MEDIAN = "median"
 _ROUNDING_SHARE = 0.001
 """The share of rows that rounding to float32 may move across a split, as it does by chance."""
+_COMPARED_ROWS = 200
 _MISSING_TEXTS = ("nan", "None", "<NA>")
 """What skl2onnx calls the category of missing texts."""
 
@@ -55,14 +63,14 @@ class ImportOptions:
     fill: str = ""
     classes: ClassOptions = field(default_factory=ClassOptions)
     logged: Logged = field(default_factory=Logged)
+    outputs: OutputOptions = field(default_factory=OutputOptions)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Reading:
-    """How a file reads the family's columns, the classes that it names, and remarks about it."""
+    """How a file reads the family's columns, and remarks about it."""
 
     columns: tuple[MatrixColumn, ...]
-    classes: Sequence[Any] = ()
     remarks: Sequence[str] = ()
     missing_texts: dict[str, str] | None = None
     whole_numbers: Sequence[int] = ()
@@ -89,7 +97,14 @@ def file_model(
     """
     kind, answer, rows = KINDS[file.suffix.lower()], dataset.answer, family_rows(dataset)
     reading = _READERS[kind](file, dataset, rows)
-    columns, classes = reading.columns, classes or reading.classes
+    columns = reading.columns
+    outputs: Sequence[str] = ()
+    if kind == "onnx":
+        from tondo.training.package.onnx_models import served_classes, served_outputs
+
+        content = file.read_bytes()
+        outputs = served_outputs(content, answer, options.outputs)
+        classes = served_classes(content, outputs, answer, options.outputs)
     match = match_classes(classes, answer, options.classes)
     if kind == "torch":
         match = _without_reordering(match, answer)
@@ -105,10 +120,20 @@ def file_model(
         has_classes=bool(classes),
         missing_texts=reading.missing_texts,
         rounds=options.logged.rounds,
+        outputs=outputs,
     )
     model = load(file, expected)
-    scores = _scores(model, answer, prepare(dataset.validate.table))
-    remarks = [*reading.remarks, confirm_match(match, answer, scores, dataset.validate.label)]
+    matrix, labels = prepare(dataset.validate.table), dataset.validate.label
+    scores = _scores(model, answer, matrix)
+    _check_independence(model, answer, matrix[:: max(1, len(matrix) // _COMPARED_ROWS)])
+    if len(outputs) == 1 and match and not (classes or match.is_chosen or answer.names):
+        hint = "To serve one minus this output, pass --positive-class 0; to serve it as it is, 1."
+        check_positive_output(outputs[0], options.outputs, scores, labels, hint)
+    remarks = [*reading.remarks, confirm_match(match, answer, scores, labels)]
+    if len(outputs) > 1 and match:
+        outputs = [outputs[index] for index in match.indexes]
+    if not options.logged.outputs:  # those of a signature are matched afterwards
+        remarks.append(outputs_remark(outputs, answer))
     if reading.best_round is not None and expected.rounds is None:
         remarks.append(
             f"it stopped early, and predicts with the rounds up to {reading.best_round}; "
@@ -145,10 +170,28 @@ def _without_reordering(match: ClassMatch | None, answer: Answer) -> ClassMatch 
     return match
 
 
-def _scores(model: GivenModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
+@contextmanager
+def _opened(model: GivenModel, answer: Answer) -> Iterator[Runtime]:
     with TemporaryDirectory() as folder:
         Path(folder, FILES[model.framework]).write_bytes(model.content)
-        return open_runtime(model.framework, Path(folder), answer).predict(matrix)  # type: ignore[arg-type]
+        yield open_runtime(model.framework, Path(folder), answer)
+
+
+def _scores(model: GivenModel, answer: Answer, matrix: Matrix | Floats) -> Floats:
+    with _opened(model, answer) as runtime:
+        return runtime.predict(matrix)  # type: ignore[arg-type]
+
+
+def _check_independence(model: GivenModel, answer: Answer, rows: Matrix) -> None:
+    with _opened(model, answer) as runtime:
+        try:
+            check_independence(runtime, rows, runtime.predict(rows))
+        except BadInput as error:
+            raise BadInput(
+                error.what,
+                "Export it in evaluation mode, with constants in place of statistics of the batch, "
+                "and without dynamic quantization.",
+            ) from None
 
 
 def _by_input(columns: Sequence[MatrixColumn]) -> list[MatrixColumn]:
@@ -252,8 +295,7 @@ def _too_precise(names: Sequence[str]) -> BadInput:
 
 
 def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
-    from tondo.training.package.onnx_inputs import input_columns
-    from tondo.training.package.onnx_models import class_labels
+    from tondo.training.package.onnx_inputs import UNSEEN, fills_empty_texts, input_columns
 
     content, family = file.read_bytes(), _by_input(dataset.columns)
     inputs = input_columns(content, len(family))
@@ -273,7 +315,11 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
         if names:
             missing[each.name] = names[0]
             remarks.append(f"a missing {each.name} is read as its category {names[0]!r}")
-    return _Reading(tuple(columns.values()), class_labels(content), remarks, missing, whole)
+        elif "" in each.texts and fills_empty_texts(content):
+            remarks.append(f"a missing {each.name} is read as an empty text")
+        elif "" in each.texts:
+            missing[each.name] = UNSEEN
+    return _Reading(tuple(columns.values()), remarks, missing, whole)
 
 
 def _check_onnx_precision(
@@ -295,7 +341,7 @@ def _check_onnx_precision(
     if not names:
         return ""
     joined = with_one_input(content, expected.columns, expected.missing_texts, is_exact=True)
-    model = GivenModel("onnx", with_scores_last(joined, dataset.answer))
+    model = GivenModel("onnx", with_scores_last(joined, dataset.answer, expected.outputs))
     right, served = (_scores(model, dataset.answer, matrix) for matrix in (exact, rounded))
     differs = np.abs(right - served) > FLOAT32_TOLERANCE * np.maximum(1.0, np.abs(right))
     return _rounding_remark(differs.reshape(len(exact), -1).any(axis=1), names)

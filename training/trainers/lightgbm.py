@@ -173,6 +173,11 @@ def _without_parameters(model: str) -> bytes:
 
 def _parameters(job: TrainingJob, first_round: int) -> dict[str, Any]:
     answer = job.answer
+    if answer.kind == "quantiles" and not answer.is_single:
+        raise TrainingError(
+            f"{job.name}: LightGBM learns one quantile, not {', '.join(answer.names)}",
+            "Use framework='xgboost', or set one level, such as quantiles=(0.9,).",
+        )
     if answer.kind not in _OBJECTIVES or (len(answer.names) > 1) != (answer.kind == "classes"):
         raise TrainingError(
             f"{job.name}: LightGBM does not learn {answer.kind} of several numbers",

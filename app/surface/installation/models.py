@@ -161,6 +161,7 @@ class Models(Calls):
         fill: str = "",
         positive_class: str | int = "",
         classes: Iterable[str | int] = (),
+        model_output: str = "",
     ) -> Result:
         """Registers a model file from elsewhere, evaluated on the family's own test rows.
 
@@ -168,6 +169,7 @@ class Models(Calls):
         when the newest row happened that it learned from. ``fill`` is what an ONNX model reads in
         place of missing values. If names do not decide, ``positive_class`` is the model's class
         whose probability the family returns, and ``classes`` are the family's in the model's order.
+        ``model_output`` names the output to serve, or with commas one for each part of the answer.
 
         A file of ``export_model`` is registered as it is, if it was signed with one of the keys in
         ``trust`` or in the settings.
@@ -178,6 +180,8 @@ class Models(Calls):
             request["positiveClass"] = str(positive_class)
         if names := [str(name) for name in classes]:
             request["classes"] = names
+        if model_output:
+            request["modelOutput"] = model_output
         work = operations.models.import_model
         with model_file(file) as path:
             title, files = f"import {path.name}", {"file": path, "code": project}

@@ -28,6 +28,17 @@ def write_archive(about: Mapping[str, Any], files: Mapping[str, Path]) -> bytes:
     return content.getvalue()
 
 
+def with_about(archive: bytes, **entries: Any) -> bytes:
+    """The archive with more entries in the description of its model."""
+    content = BytesIO()
+    with ZipFile(BytesIO(archive)) as source, ZipFile(content, "w") as target:
+        for name in source.namelist():
+            data = source.read(name)
+            data = orjson.dumps(orjson.loads(data) | entries) if name == ABOUT else data
+            target.writestr(ZipInfo(name), data)
+    return content.getvalue()
+
+
 def read_about(path: Path) -> Mapping[str, Any]:
     """What a model is and may use. Raises DamagedData."""
     try:

@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 
 import numpy as np
 
 from tondo.features.errors import BadInput
 from tondo.training.package.answer import Answer
-from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.arrays import Floats
 from tondo.training.package.own_code.archive import read_about
 from tondo.training.package.own_code.process import CodeFailed
-from tondo.training.package.own_code.runtime import OwnCodeRuntime
 
 _UNUSABLE = "predict returned"
 """How the messages about a result of the wrong shape or with the wrong names begin."""
@@ -30,16 +29,6 @@ def unusable_results() -> Iterator[None]:
             raise
         hint = "Return a number for each row, or a column for each part of the answer."
         raise BadInput(what, hint) from None
-
-
-def check_names(path: Path, answer: Answer, rows: Matrix) -> None:
-    """Raises CodeFailed if a project's code returns columns that name no classes or targets.
-
-    Serving does not insist on that, as versions of earlier releases were accepted without.
-    """
-    if answer.kind in ("classes", "values") and read_about(path)["class"] != "estimator:Estimator":
-        with closing(OwnCodeRuntime(path, answer, strict_names=True)) as runtime:
-            runtime.predict(rows)
 
 
 def check_not_classes(path: Path, answer: Answer, scores: Floats) -> None:

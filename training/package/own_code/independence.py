@@ -1,4 +1,4 @@
-"""Checks that code of a model's own answers for a row whatever other rows come with it.
+"""Checks that a model answers for a row whatever other rows come with it.
 
 Training measures a model on large batches, while a replica passes it single rows, or those of
 several requests at once. An answer that depends on the batch would differ between the two.

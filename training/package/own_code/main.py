@@ -97,13 +97,16 @@ def _loaded(folder: Path, about: Mapping[str, Any]) -> Any:
 class Predictor:
     """Asks a model, and puts its answers in the order of the rows and of the answer's names.
 
-    ``about`` has the model's ``columns``, and the ``answer`` with its kind and names.
+    ``about`` has the model's ``columns``, and the ``answer`` with its kind and names. Its
+    ``outputs``, if any, are the columns of a result to return. ``result_names`` are the columns of
+    the first result, which are numbered if it has no names.
     """
 
     def __init__(self, model: Any, about: Mapping[str, Any]) -> None:
         self._model, self._columns = model, about["columns"]
         self._answer = about.get("answer", {})
-        self._is_strict = about.get("strict_names", False)
+        self._outputs: list[str] = about.get("outputs", [])
+        self.result_names: list[str] | None = None
         self._follows_index: bool | None = None
         self._orders: dict[tuple[Any, ...], int | list[int]] = {}
 
@@ -120,6 +123,10 @@ class Predictor:
     def _ask(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> tuple[Any, Any]:
         """The scores as returned, and their index if it has the rows in another order."""
         result = _labelled(self._model.predict(frame_of(self._columns, numbers.copy(), others)))
+        if self.result_names is None:
+            self.result_names = _names(result)
+        if self._outputs and not isinstance(result, pd.DataFrame):
+            result = pd.DataFrame(result)
         if not isinstance(result, (pd.Series, pd.DataFrame)):
             return np.ascontiguousarray(result, np.float64), None
         if isinstance(result, pd.DataFrame):
@@ -152,30 +159,52 @@ class Predictor:
     def _chosen(self, columns: list[Any]) -> int | list[int]:
         """The index of the column for each part of the answer, or of the one for a single part."""
         kind, names = self._answer.get("kind"), self._answer.get("names", [])
-        everything = list(range(len(columns)))
-        if len(names) < 2:
-            positive = [i for i, column in enumerate(columns) if _spelled(column) in _POSITIVE]
-            if kind == "probability" and len(columns) == 2 and len(positive) == 1:
-                return positive[0]
-            return 0 if len(columns) == 1 and kind != "embedding" else everything
-        indexes = [_column_named(name, columns) for name in names]
-        known = [index for index in indexes if index is not None]
-        if len(set(known)) == len(names):
-            return known
-        if columns == everything:  # pandas numbers the columns of an array
-            return everything
-        fits = all(index in (None, part) for part, index in enumerate(indexes))
-        # Quantiles are sorted afterwards, so their order cannot be wrong.
-        if fits and (not self._is_strict or kind == "quantiles" or len(known) == len(names) - 1):
-            return everything
-        raise ValueError(
-            f"predict returned the columns {', '.join(map(str, columns))}, but the answer has "
-            f"{', '.join(names)}: give them these names, or return an array in this order"
+        texts = [str(column) for column in columns]
+        if self._outputs:
+            has_all = all(name in texts for name in self._outputs)
+            indexes = [texts.index(name) for name in self._outputs] if has_all else None
+        else:
+            indexes = default_columns(texts, kind, names)
+        if indexes is None:
+            raise ValueError(
+                f"predict returned the columns {', '.join(texts)}, but the answer has "
+                f"{', '.join(self._outputs or names)}: give them these names, or return an array "
+                "in this order"
+            )
+        return (
+            indexes[0] if len(indexes) == 1 and len(names) < 2 and kind != "embedding" else indexes
         )
+
+
+def default_columns(columns: Sequence[str], kind: str, names: Sequence[str]) -> list[int] | None:
+    """The columns to return if a model records none; None if a name contradicts its position."""
+    everything = list(range(len(columns)))
+    if len(names) < 2:
+        positive = [i for i, column in enumerate(columns) if _spelled(column) in _POSITIVE]
+        is_binary = kind == "probability" and len(columns) == 2 and len(positive) == 1
+        return positive if is_binary else everything
+    indexes = [column_named(name, columns) for name in names]
+    known = [index for index in indexes if index is not None]
+    if len(set(known)) == len(names):
+        return known
+    is_numbered = list(columns) == [str(index) for index in everything]  # as for an array
+    fits = all(index in (None, part) for part, index in enumerate(indexes))
+    return everything if is_numbered or fits else None
+
+
+def _names(result: Any) -> list[str]:
+    if isinstance(result, pd.DataFrame):
+        return [str(column) for column in result.columns]
+    if isinstance(result, pd.Series) and result.name is not None:
+        return [str(result.name)]
+    shape = np.shape(result)
+    return [str(index) for index in range(shape[1] if len(shape) > 1 else 1)]
 
 
 def _labelled(result: Any) -> Any:
     """A result that has names or an index, as a data frame or series; others as they are."""
+    if isinstance(result, np.ma.MaskedArray):
+        return np.ma.filled(result.astype(np.float64), np.nan)
     if isinstance(result, (np.ndarray, pd.Series, pd.DataFrame)):
         return result
     if isinstance(result, Mapping):  # columns by name, or a number for each row by its index
@@ -189,7 +218,7 @@ def _labelled(result: Any) -> Any:
     return result
 
 
-def _column_named(name: str, columns: Sequence[Any]) -> int | None:
+def column_named(name: str, columns: Sequence[Any]) -> int | None:
     """The only column with this name, or else with this name as a word, as in ``p_late``."""
     word = re.compile(rf"(?<![a-z0-9.]){re.escape(name.lower())}(?![a-z0-9.])")
     for is_match in (
@@ -220,13 +249,15 @@ def _serve(stream: Any, folder: Path) -> None:
     send(stream, {})
     while message := receive(stream):
         header, content = message
+        is_first = predictor.result_names is None
         try:
             numbers = np.frombuffer(content).reshape(header["rows"], -1)
             scores = predictor.predict(numbers, header["others"])
         except Exception:
-            send(stream, {"error": traceback.format_exc()})
+            reply, content = {"error": traceback.format_exc()}, b""
         else:
-            send(stream, {"shape": scores.shape}, scores.tobytes())
+            reply, content = {"shape": scores.shape}, scores.tobytes()
+        send(stream, {**reply, "names": predictor.result_names} if is_first else reply, content)
 
 
 def main() -> None:

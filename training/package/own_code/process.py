@@ -57,6 +57,7 @@ class ModelProcess:
         """Raises CodeFailed or ProcessEnded if it does not load."""
         self._columns: Mapping[str, str] = about["columns"]
         self._memory, self._seconds = about["memory"], about["time_limit"] / SECOND
+        self.result_names: list[str] = []
         packages = packages_for(about["requirements"])
         channel, theirs = socketpair()
         with theirs:
@@ -128,6 +129,8 @@ class ModelProcess:
         begin = main.SIZES.size + header
         self._read(data, begin + content)
         about = orjson.loads(data[main.SIZES.size : begin])
+        if about.get("names"):
+            self.result_names = about["names"]
         if "error" in about:
             raise CodeFailed(about["error"])
         return about, bytes(data[begin:])

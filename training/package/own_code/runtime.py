@@ -65,16 +65,11 @@ class OwnCodeRuntime(Runtime):
 
     is_apart = True
 
-    def __init__(self, path: Path, answer: Answer, *, strict_names: bool = False) -> None:
-        """Raises CodeFailed or ProcessEnded if the model does not load.
-
-        With ``strict_names``, returned columns of unknown names do not count by their position.
-        """
+    def __init__(self, path: Path, answer: Answer) -> None:
+        """Raises CodeFailed or ProcessEnded if the model does not load."""
         self._quarantine = Quarantine()
         self._failures = deque[tuple[float, str]](maxlen=1_000)
-        self._new_desk = partial(
-            _Desk, path, answer, self._quarantine, self._failures, strict_names
-        )
+        self._new_desk = partial(_Desk, path, answer, self._quarantine, self._failures)
         self._desk = self._new_desk()
         self._isolated: _Desk | None = None
         self._lock = threading.Lock()
@@ -97,6 +92,10 @@ class OwnCodeRuntime(Runtime):
         self._desk.put(call)
         call.scores.result()
         return call.seconds
+
+    def result_names(self) -> list[str]:
+        """The columns of the model's first result; empty if it has not returned one."""
+        return self._desk.process.result_names
 
     def _desk_of(self, caller: int) -> _Desk:
         now = time.monotonic()
@@ -142,14 +141,12 @@ class _Desk:
         answer: Answer,
         quarantine: Quarantine,
         failures: deque[tuple[float, str]],
-        strict_names: bool,
         instead: _Desk | None = None,
     ) -> None:
         self._path = path
         self._answer = answer
         self._quarantine = quarantine
         self._failures = failures
-        self._strict_names = strict_names
         self._instead = instead
         self._calls: SimpleQueue[_Call | None] = SimpleQueue()
         self._broken = ""
@@ -173,7 +170,7 @@ class _Desk:
                 with ZipFile(self._path) as archive:
                     archive.extractall(place)
                 self._about = orjson.loads((self._folder / ABOUT).read_bytes())
-                self._about |= {"answer": self._answer.data(), "strict_names": self._strict_names}
+                self._about |= {"answer": self._answer.data()}
                 (self._folder / ABOUT).write_bytes(orjson.dumps(self._about))
                 self._batch_seconds = self._about.get("batch_time", _BATCH_TIME) / SECOND
                 self.process = ModelProcess(self._folder, self._about)

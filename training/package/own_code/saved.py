@@ -27,7 +27,8 @@ class Saved:
         answers = self._model.predict(self._as_signed(rows))
         if isinstance(answers, Mapping):  # tensors by name
             tensors = {name: _flat(values, len(rows)) for name, values in answers.items()}
-            answers = next(iter(tensors.values())) if len(tensors) == 1 else pd.DataFrame(tensors)
+            first, *others = tensors.values()
+            answers = pd.DataFrame(tensors) if others or first.ndim == 1 else first
         elif isinstance(answers, list) and isinstance(answers[0], Mapping):
             answers = pd.DataFrame(answers)
         if isinstance(answers, (pd.Series, pd.DataFrame)) or hasattr(answers, "columns"):
@@ -56,6 +57,8 @@ class Saved:
 
 
 def _flat(values: Any, rows: int) -> Any:
+    if np.ma.isMaskedArray(values):
+        values = np.ma.filled(values.astype(np.float64), np.nan)
     array = np.asarray(values).reshape(rows, -1)
     return array[:, 0] if array.shape[1] == 1 else array
 
@@ -116,21 +119,12 @@ class Labels:
         self._places = self._pipeline.model.config.label2id
 
     def predict(self, rows: Any) -> Any:
-        """The probabilities, in the order in which the model has its labels."""
+        """The probabilities, with the labels as columns if the model has names for them."""
         texts = rows.iloc[:, 0].fillna("").tolist()
         scores = np.zeros((len(texts), len(self._places)))
         for row, answer in zip(scores, self._pipeline(texts, top_k=None), strict=True):
             for each in answer:
                 row[self._places[each["label"]]] = each["score"]
-        return scores
-
-
-class Odds(Labels):
-    """The same for two labels: the probability of the second one."""
-
-    def predict(self, rows: Any) -> Any:
-        """A number for each row."""
-        scores = super().predict(rows)
-        if scores.shape[1] != 2:
-            raise ValueError(f"it has {scores.shape[1]} labels: the family's answer is classes")
-        return scores[:, 1]
+        labels = sorted(self._places, key=self._places.get)
+        is_numbered = labels == [f"LABEL_{index}" for index in range(len(labels))]
+        return pd.DataFrame(scores, columns=None if is_numbered else labels)

@@ -10,6 +10,7 @@ from safetensors.torch import load_file
 
 from tondo.features.errors import DamagedData
 from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.file_columns import listed
 from tondo.training.package.runtimes.modules import module_class
 from tondo.training.package.runtimes.port import Runtime
 from tondo.training.package.structure.tensors import read_architecture
@@ -52,8 +53,18 @@ def load_module(path: Path) -> torch.nn.Module:
     try:
         with torch.device("meta"):
             module = kind(**architecture.arguments)
-        module.load_state_dict(load_file(path), assign=True)
+        tensors = load_file(path)
+        _check_names(set(tensors), set(module.state_dict()), architecture.module)
+        module.load_state_dict(tensors, assign=True)
     except (TypeError, ValueError, RuntimeError) as error:
         reason = " ".join(str(error).split())
         raise DamagedData(f"its tensors do not fit its module: {reason}") from error
     return module.eval().requires_grad_(False)
+
+
+def _check_names(tensors: set[str], expected: set[str], module: str) -> None:
+    if tensors != expected:
+        raise DamagedData(
+            f"its tensors do not fit its module: it has {listed(sorted(tensors))}, but the class "
+            f"{module} has {listed(sorted(expected))}"
+        )

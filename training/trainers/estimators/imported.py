@@ -20,6 +20,7 @@ from tondo.training.package.fitted_types import as_numbers
 from tondo.training.package.intake import KINDS, Expected, GivenModel, tried
 from tondo.training.package.lightgbm_files import check_objective
 from tondo.training.package.mlflow import Logged
+from tondo.training.package.output_matching import outputs_remark
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.trainers.estimators.forms import (
@@ -79,6 +80,8 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     if names and fitted.framework == "python":
         _check_integers(estimator, replace(dataset, inputs=fitted.columns), usage, options.logged)
     remarks.append(confirm_match(match, dataset.answer, fitted.expected, dataset.validate.label))
+    if not options.logged.outputs:  # those of a signature are matched afterwards
+        remarks.append(outputs_remark((), dataset.answer))
     if options.fill not in ("", MEDIAN):
         remarks.append(f"--fill {options.fill} has no effect: it is only for ONNX files")
     remarks = [remark for remark in remarks if remark not in fitted.remark]

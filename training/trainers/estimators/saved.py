@@ -37,7 +37,7 @@ def saved_model(archive: Path, dataset: Dataset, reading: Reading) -> FittedMode
             whole.extractall(folder)
         about = yaml.safe_load((folder / "MLmodel").read_text())
         if _TEXTS in about["flavors"]:
-            kind, read = "Odds" if dataset.answer.is_single else "Labels", _text_in(dataset)
+            kind, read = "Labels", _text_in(dataset)
         else:
             kind, read = "Saved", reading(dataset, *_inputs(about))
         listed = (folder / "requirements.txt").read_text().splitlines()

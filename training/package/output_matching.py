@@ -1,0 +1,221 @@
+"""Matches the named outputs of a model with the parts of its family's answer.
+
+Outputs are those of an ONNX graph or of MLflow's signature, or the columns that a class returns.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from tondo.features.errors import BadInput
+from tondo.features.language.expressions import Col, Expr
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Floats
+from tondo.training.package.class_matching import TRUE_WORDS, class_key, is_reversed, true_classes
+from tondo.training.package.file_columns import listed
+from tondo.training.package.own_code.main import column_named
+
+_PROBABILITY = re.compile(r"p|pr|probs?|probas?|\w*probabilit(y|ies)")
+_GENERIC = re.compile(
+    r"class|is|output|out|pred|predicted|predictions?|scores?|values?|variable|(gp)?mean|y?hat"
+)
+"""Words that say nothing about what is predicted."""
+_AUXILIARY = re.compile(
+    r"logits?|raw|margin|embeddings?|hidden|features|label|(gpcov)?std|variance"
+)
+"""Outputs that come with a prediction, but are not the prediction."""
+_POSITIVE = (*TRUE_WORDS, "positive", "pos")
+_LEVEL = re.compile(
+    r"(?<![a-z0-9.])(?:(?:q|p|quantile|percentile)[_ =]?(\d*\.?\d+)|(0?\.\d+)|(\d*\.?\d+)%|^(\d+)$)"
+    r"(?![a-z\d.])"
+)
+_READINGS: tuple[Callable[[str], float], ...] = (
+    lambda digits: int(digits) / 100,  # p5, p50, p95
+    lambda digits: float(f"0.{digits}"),  # q025, q5, q975
+    lambda digits: float(f"{digits[0]}.{digits[1:]}"),  # q01, q05, q09
+)
+"""The ways to write a level without a decimal point."""
+_ANY_CLASS = "tondo: any other class"
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class OutputOptions:
+    """The family's ``labels``, as of ``Spine.labels``, and the names of ``--model-output``."""
+
+    labels: Mapping[str, Expr] = field(default_factory=dict)
+    chosen: tuple[str, ...] = ()
+
+
+def are_numbered(names: Sequence[str]) -> bool:
+    """Whether the names are only positions, as pandas gives them to the columns of an array."""
+    return list(names) == [str(index) for index in range(len(names))]
+
+
+def chosen_outputs(names: Sequence[str], options: OutputOptions) -> tuple[int, ...]:
+    """The indexes of the outputs that the option names. Raises BadInput for other names."""
+    chosen = options.chosen
+    if not set(chosen) <= set(names) or len(set(chosen)) < len(chosen):
+        raise BadInput(
+            f"--model-output has {listed(chosen)}, but the model's outputs are {listed(names)}",
+            "Name only outputs of the model, and each of them once.",
+        )
+    return tuple(map(names.index, chosen))
+
+
+def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
+    """For each part of the answer, the index of its output; empty if the names do not decide.
+
+    Each output is one number. Raises BadInput if they name other quantiles than the family's.
+    """
+    if options.chosen:
+        if len(options.chosen) != (len(answer.names) or 1):
+            raise unmatched_outputs(names, answer)
+        return chosen_outputs(names, options)
+    if answer.kind == "quantiles" and (indexes := _match_levels(names, answer)):
+        return indexes
+    if answer.is_single:
+        return main_output(names, answer, options)
+    aliases = {part: label.name for part, label in options.labels.items() if isinstance(label, Col)}
+    for parts in (answer.names, [aliases.get(part, part) for part in answer.names]):
+        matches = [column_named(part, names) for part in parts]
+        if len(set(matches) - {None}) == len(parts):
+            return tuple(index for index in matches if index is not None)
+    return ()
+
+
+def main_output(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
+    """The index of the only output that can be the whole answer; empty if that is not clear."""
+    if len(names) == 1:
+        return (0,)
+    subjects = [_subject(name) for name in names]
+    indexes = [i for i, subject in enumerate(subjects) if not _AUXILIARY.fullmatch(subject)]
+    candidates = [named_like_label(names, answer, options), indexes]
+    if answer.kind == "probability" and len(names) == 2:
+        candidates.append([i for i in indexes if _means_true(names[i], options)])
+    if answer.kind in ("probability", "classes"):
+        indexes = [i for i in indexes if _is_probability(names[i])] or indexes
+    candidates.append([i for i in indexes if not subjects[i]])
+    return next((tuple(each) for each in candidates if len(each) == 1), ())
+
+
+def unmatched_outputs(names: Sequence[str], answer: Answer) -> BadInput:
+    """The error that asks which outputs of an imported model to serve."""
+    if answer.is_single:
+        return BadInput(
+            f"the model has the outputs {listed(names)}, and the family's label does not say "
+            "which one to serve",
+            f"Name one of them with --model-output, e.g. --model-output {shlex.quote(names[0])}",
+        )
+    return BadInput(
+        f"the model has the outputs {listed(names)}, but the family has {listed(answer.names)}",
+        f"Pass --model-output with the outputs for {listed(answer.names)}, in this order and "
+        "separated by commas.",
+    )
+
+
+def check_positive_output(
+    name: str, options: OutputOptions, scores: Floats, labels: Floats, hint: str
+) -> None:
+    """Raises BadInput if its name and its scores both say that an output is for another class.
+
+    The name alone proves nothing: ``p_chargeback`` may well be the probability of fraud.
+    """
+    subject = _subject(name)
+    is_other = bool(subject) and not named_like_label([name], Answer(), options)
+    if is_other and _is_probability(name) and is_reversed(scores, labels):
+        raise BadInput(
+            f"the model returns {name}, which is lower for the family's positive rows than for "
+            "its negative ones, so it is the probability of another class",
+            hint,
+        )
+
+
+def outputs_remark(names: Sequence[str], answer: Answer) -> str:
+    """Says which outputs are served, or that several targets are matched by position."""
+    if len(names) > 1:
+        pairs = zip(names, answer.names, strict=True)
+        served = (name if name == part else f"{name} as {part}" for name, part in pairs)
+        return f"it serves the outputs {listed(served)}"
+    remarks = [f"it serves the output {name}" for name in names]
+    if answer.kind == "values" and not answer.is_single:
+        remarks.append(
+            f"its numbers are matched with the targets by position, as {listed(answer.names)}. If "
+            "it was fitted in another order, reorder the label in model.py and import it again"
+        )
+    return "; ".join(remarks)
+
+
+def named_like_label(names: Sequence[str], answer: Answer, options: OutputOptions) -> list[int]:
+    """The outputs that are named after the label, or after the class for which it is true."""
+    if len(options.labels) != 1:
+        return []
+    ((target, label),), subjects = options.labels.items(), [_subject(name) for name in names]
+    if answer.kind == "probability" and not true_classes(label, [_ANY_CLASS]):
+        for spellings in (names, subjects):
+            # With a label like col("paid") == 0, classes 0 and 1 may be those of the label itself.
+            is_binary = {*map(class_key, spellings)} <= {"0", "1"}
+            if not is_binary and (positive := true_classes(label, spellings)):
+                return positive
+    targets = [name for name in (target, label.name if isinstance(label, Col) else "") if name]
+    exact = [index for index, name in enumerate(names) if name in targets]
+    similar = {*map(_subject, targets)} - {""}
+    return exact or [index for index, subject in enumerate(subjects) if subject in similar]
+
+
+def _means_true(name: str, options: OutputOptions) -> bool:
+    """Whether a name is like ``p_true``, not ``output_1`` or a class that the label excludes."""
+    subject, label = _subject(name), options.labels.get("")
+    is_excluded = true_classes(label, [_ANY_CLASS, subject]) == [0]
+    return class_key(subject) in _POSITIVE and not is_excluded and "output" not in _words(name)
+
+
+def _words(name: str) -> list[str]:
+    return re.findall(r"(?:[^\W_]|\.(?=\d))+", name.lower())
+
+
+def _is_probability(name: str) -> bool:
+    return any(_PROBABILITY.fullmatch(word) for word in _words(name))
+
+
+def _subject(name: str) -> str:
+    """What an output is about: ``fraud`` for ``p_fraud`` and ``fraud_score``, "" for ``output``."""
+    words = (w for w in _words(name) if not (_PROBABILITY.fullmatch(w) or _GENERIC.fullmatch(w)))
+    return "_".join(words)
+
+
+def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
+    """The outputs with the family's quantiles. Raises BadInput if they name others."""
+    texts = [_level_text(name) for name in names]
+    first = int(texts[0]) if texts[0].isdecimal() else 0
+    is_counting = texts == [str(first + index) for index in range(len(names))]
+    if is_counting and (len(names) > 1 or names[0].isdecimal()):  # q1, q2, q3
+        return ()
+    if any(texts.count(text) > 1 for text in texts if text):  # lower_0.8, upper_0.8
+        return ()
+    family = [round(float(name), 6) for name in answer.names]
+    readings = [[_level(text, read) for text in texts] for read in _READINGS]
+    for levels in readings:
+        if all(levels.count(level) == 1 for level in family):
+            return tuple(map(levels.index, family))
+    if all(set(levels) - {None, *family} for levels in readings):
+        raise BadInput(
+            f"the model predicts the quantiles {listed(names)}, but the family has "
+            f"{listed(answer.names)}",
+            "Set quantiles= in model.py to those of the model.",
+        )
+    return ()
+
+
+def _level_text(name: str) -> str:
+    match = _LEVEL.search(name.lower())
+    return match[match.lastindex or 0] if match else "0.5" if "median" in _words(name) else ""
+
+
+def _level(text: str, read: Callable[[str], float]) -> float | None:
+    if not text:
+        return None
+    level = read(text) if text.isdecimal() else float(text)
+    return round(level / 100 if level >= 1 and not text.isdecimal() else level, 6)

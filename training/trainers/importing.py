@@ -1,0 +1,51 @@
+"""Makes a model of any imported file, and matches the outputs that it names with the family."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from tondo.features.errors import BadInput
+from tondo.training.dataset import Dataset
+from tondo.training.package.mlflow import ARCHIVE
+from tondo.training.package.output_matching import OutputOptions, are_numbered, outputs_remark
+from tondo.training.trainers.estimators.pickled import is_pickle, model_in
+from tondo.training.trainers.given import ImportOptions, file_model
+from tondo.training.trainers.named_outputs import (
+    signed_order,
+    with_named_columns,
+    with_targets_in_order,
+)
+from tondo.training.trainers.port import FittedModel
+
+
+def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> FittedModel:
+    """The model of a file. Raises BadInput or DamagedData if it does not fit the family."""
+    if file.suffix == ARCHIVE:
+        fitted = model_in(file, dataset, options)
+        return with_named_columns(fitted, dataset, options.outputs, options.classes)
+    load, answer = model_in if is_pickle(file) else file_model, dataset.answer
+    names = () if are_numbered(options.logged.outputs) else options.logged.outputs
+    is_onnx, has_classes = file.suffix.lower() == ".onnx", answer.kind in ("probability", "classes")
+    if is_onnx and _has_several_outputs(file):
+        names = ()  # the graph has a name for each
+    if options.outputs.chosen and not is_onnx and (has_classes or not names):
+        hint = " Choose classes with --positive-class or --classes." if has_classes else ""
+        what = f"{file.name} has no outputs to choose from"
+        raise BadInput(what, f"Leave out --model-output.{hint}")
+    if not (indexes := signed_order(names, answer, options.outputs)):
+        return load(file, dataset, replace(options, logged=replace(options.logged, outputs=())))
+    classes = replace(options.classes, signed=indexes if len(names) > 1 else ())
+    fitted = load(file, dataset, replace(options, classes=classes, outputs=OutputOptions()))
+    if has_classes:  # the model's own classes come first
+        return fitted
+    if answer.kind == "values":
+        fitted = with_targets_in_order(fitted, indexes)
+    remark = outputs_remark([names[index] for index in indexes], answer)
+    return replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
+
+
+def _has_several_outputs(file: Path) -> bool:
+    from tondo.training.package.onnx_models import output_names
+
+    return len(output_names(file.read_bytes())) > 1

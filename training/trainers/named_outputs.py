@@ -1,0 +1,185 @@
+"""Serves the outputs of a fitted model that its family names, or refuses the model."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import TYPE_CHECKING
+
+from tondo.features.errors import BadInput
+from tondo.training.package.answer import EMBEDDING, Answer
+from tondo.training.package.arrays import Floats
+from tondo.training.package.child import with_retries
+from tondo.training.package.class_matching import ClassOptions, match_classes
+from tondo.training.package.file_columns import listed
+from tondo.training.package.output_matching import (
+    OutputOptions,
+    are_numbered,
+    check_positive_output,
+    match_outputs,
+    outputs_remark,
+    unmatched_outputs,
+)
+from tondo.training.package.own_code.archive import read_about, with_about
+from tondo.training.package.own_code.main import column_named, default_columns
+from tondo.training.package.own_code.process import CodeFailed
+from tondo.training.package.own_code.values import compile_value_table
+from tondo.training.package.runtimes import FILES, open_runtime
+from tondo.training.trainers.port import FittedModel
+
+if TYPE_CHECKING:
+    from tondo.training.dataset import Dataset
+
+_ROWS = 200
+_IS_REBUILD = ContextVar("is_rebuild", default=False)
+
+
+@contextmanager
+def rebuilding() -> Iterator[None]:
+    """Refuses no class for its names, so that every registered version can be rebuilt."""
+    token = _IS_REBUILD.set(True)
+    try:
+        yield
+    finally:
+        _IS_REBUILD.reset(token)
+
+
+def with_named_columns(
+    fitted: FittedModel,
+    dataset: Dataset,
+    options: OutputOptions,
+    import_options: ClassOptions | None = None,
+) -> FittedModel:
+    """A model with Python code, set to serve the columns of its result that the family names.
+
+    Raises BadInput if the names contradict the family or leave a choice. Only imported models have
+    ``import_options``.
+    """
+    answer = dataset.answer
+    if fitted.framework != "python" or answer.kind == EMBEDDING:
+        return fitted
+    names, scores, labels = _sample_result(fitted, dataset)
+    if not names:
+        return fitted
+    try:
+        indexes = _columns(names, answer, options, import_options)
+        is_chosen = options.chosen or (import_options and import_options.positive)
+        if answer.kind == "probability" and len(names) == 1 and scores is not None:
+            hint = "Return the probability of the class for which the label is true."
+            if not is_chosen:
+                check_positive_output(names[0], options, scores, labels, hint)
+    except BadInput:
+        if _IS_REBUILD.get():
+            return fitted
+        raise
+    if import_options is not None:
+        is_named = indexes and (options.chosen or not are_numbered(names))
+        remark = outputs_remark([names[index] for index in indexes] if is_named else (), answer)
+        fitted = replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
+    elif scores is not None:
+        # The choice changes the digest, so it is only recorded where it changes the answers.
+        default = default_columns(names, answer.kind, answer.names) or ()
+        order = sorted if answer.kind == "quantiles" else list  # quantiles are sorted anyway
+        indexes = () if order(default) == order(indexes) else indexes
+    if not indexes or len(names) == 1:
+        return fitted
+    return replace(fitted, model=with_about(fitted.model, outputs=[names[i] for i in indexes]))
+
+
+def _sample_result(
+    fitted: FittedModel, dataset: Dataset
+) -> tuple[Sequence[str], Floats | None, Floats]:
+    """The names in the result for some rows, its scores if they fit the answer, and the labels."""
+    from tondo.training.package.own_code.runtime import OwnCodeRuntime
+
+    validate, scores = dataset.validate, None
+    rows = list(range(0, len(validate.label), max(1, len(validate.label) // _ROWS)))
+    prepare = compile_value_table(dataset.plan, fitted.columns or dataset.inputs)
+    # Without the order of quantiles, for which the runtime would be wrapped.
+    answer = dataset.answer
+    answer = replace(answer, kind="values") if answer.kind == "quantiles" else answer
+    with TemporaryDirectory() as folder:
+        file = Path(folder, FILES["python"])
+        file.write_bytes(fitted.model)
+        if read_about(file)["class"] == "estimator:Estimator":  # it returns arrays
+            return (), None, validate.label[rows]
+        with closing(with_retries(lambda: open_runtime("python", file.parent, answer))) as runtime:
+            assert isinstance(runtime, OwnCodeRuntime)
+            with suppress(CodeFailed):  # if other columns do not help, packaging reports the error
+                scores = runtime.predict(prepare(validate.table.take(rows)))
+            return runtime.result_names(), scores, validate.label[rows]
+
+
+def _columns(
+    names: Sequence[str],
+    answer: Answer,
+    options: OutputOptions,
+    import_options: ClassOptions | None,
+) -> Sequence[int]:
+    """The column for each part of the answer; empty if they count by position."""
+    if import_options and (import_options.positive or import_options.classes):
+        if len(names) == 1:
+            raise BadInput(
+                "the model returns one number for a row, so it has no classes to choose from",
+                "Leave out --positive-class and --classes, or call it in a class for custom_model.",
+            )
+        match = match_classes(names, answer, import_options)
+        return match.indexes if match else ()
+    if are_numbered(names) and not options.chosen:
+        return ()
+    if indexes := match_outputs(names, answer, options):
+        return indexes
+    if len(names) == len(answer.names):
+        matches = [column_named(part, names) for part in answer.names]
+        in_place = sum(match == index for index, match in enumerate(matches))
+        if answer.kind == "quantiles" or in_place == len(names) - 1:
+            return range(len(names))
+    if import_options is not None:
+        raise unmatched_outputs(names, answer)
+    if answer.is_single:
+        raise BadInput(
+            f"predict returned the columns {listed(names)}, and the family's label does not say "
+            "which one to serve",
+            "Return only the column that the family predicts.",
+        )
+    raise BadInput(
+        f"predict returned the columns {listed(names)}, but the answer has {listed(answer.names)}",
+        "Give them these names, or return an array in this order.",
+    )
+
+
+def signed_order(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
+    """The indexes of the answer's parts among the columns of MLflow's output signature.
+
+    Empty if the signature says nothing about them. Raises BadInput if it leaves a choice.
+    """
+    if not names or answer.kind == EMBEDDING or (len(names) == 1 and not answer.is_single):
+        return ()
+    indexes = match_outputs(names, answer, options)
+    if not indexes and answer.kind == "values":
+        raise unmatched_outputs(names, answer)
+    return indexes
+
+
+def with_targets_in_order(fitted: FittedModel, indexes: Sequence[int]) -> FittedModel:
+    """A model of several targets that returns them in this order. Raises BadInput if it cannot."""
+    if list(indexes) == sorted(indexes):
+        return fitted
+    if fitted.framework == "onnx":
+        from tondo.training.package.onnx_models import with_classes
+
+        model = with_classes(fitted.model, indexes, len(indexes))
+    elif fitted.framework == "python":
+        model = with_about(fitted.model, outputs=[str(index) for index in indexes])
+    else:
+        raise BadInput(
+            f"the model's signature has its targets in another order than the family, and those of "
+            f"a {fitted.framework} model cannot be reordered",
+            "List the targets of the label in model.py in the order of the signature.",
+        )
+    expected = None if fitted.expected is None else fitted.expected[:, list(indexes)]
+    return replace(fitted, model=model, expected=expected)
