@@ -18,7 +18,7 @@ from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.naming import did_you_mean
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.json_rows import names_of, values_of
-from tondo.features.reading.json_text import parse_json
+from tondo.features.reading.json_text import may_repeat_keys, parse_json, repeated_keys
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.table import typed
 from tondo.features.sources import Source
@@ -78,10 +78,7 @@ def typed_events(
 
 
 def _of_json(body: bytes) -> list[Any]:
-    try:
-        data = parse_json(body)
-    except JSONDecodeError as error:
-        raise BadInput(f"the body is not JSON: {error}", _SHAPE) from None
+    data = _parse(body, "the body")
     if isinstance(data, dict) and data.keys() == {MANY} and isinstance(data[MANY], list):
         data = data[MANY]
     return data if isinstance(data, list) else [data]
@@ -90,10 +87,22 @@ def _of_json(body: bytes) -> list[Any]:
 def _of_lines(body: bytes) -> Iterator[Any]:
     for number, line in enumerate(body.splitlines(), 1):
         if line.strip():
-            try:
-                yield parse_json(line)
-            except JSONDecodeError as error:
-                raise BadInput(f"line {number} is not JSON: {error}", _SHAPE) from None
+            yield _parse(line, f"line {number}")
+
+
+def _parse(text: bytes, position: str) -> Any:
+    """The value in a JSON text. Raises BadInput if it is invalid or has two values for a key."""
+    try:
+        value = parse_json(text)
+        repeated = repeated_keys(text) if may_repeat_keys(text, value) else []
+    except (JSONDecodeError, RecursionError) as error:
+        raise BadInput(f"{position} is not JSON: {error}", _SHAPE) from None
+    if repeated:
+        raise BadInput(
+            f"{position} has an object with two values for {repeated[0]!r}",
+            "Remove one of them. To send several events, give each an object of its own.",
+        )
+    return value
 
 
 def _check_times(source: Source, rows: pa.Table, latest: int) -> None:
