@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -59,7 +60,10 @@ class Aggregation(ByValue, SuggestsMethods):
         return {name: derive.format(name) for name in method_names(Expr)} | _METHOD_HINTS
 
     def over(self, window: int | timedelta) -> Aggregation:
-        """Aggregates only the events of the last ``window``, such as ``days(7)``."""
+        """Aggregates only the events of the last ``window``, such as ``days(7)``.
+
+        It replaces an earlier window, so one aggregation can be the template for several.
+        """
         length = checked_duration(f"{self.kind}().over({window!r})", "", window)
         if type(length) is int and is_round_in_another_unit(length):
             length = BareNumber(length)
@@ -89,6 +93,16 @@ class Aggregation(ByValue, SuggestsMethods):
     __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = refused(*_BY_NAME)
     __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = refused(*_BY_NAME)
     __abs__ = __pow__ = __round__ = refused(*_BY_NAME)
+
+    def __bool__(self) -> bool:
+        # Refusing would break `if aggregation:`, which is a valid test for None.
+        warnings.warn(
+            f"{self.kind}() is always true in Python, so `or`, `and` and `if` do not see its "
+            "value. To replace null, add a feature ref('name').fill_null(0). To test for None, "
+            "write `is None`.",
+            stacklevel=2,
+        )
+        return True
 
     def expressions(self) -> tuple[Expr, ...]:
         """The expressions to evaluate for every event."""

@@ -33,6 +33,15 @@ SYMBOLS = {
 }  # fmt: skip
 """The symbols of the binary operations."""
 
+_REFLECTED: dict[np.ufunc, str] = {
+    np.add: "__radd__", np.subtract: "__rsub__", np.multiply: "__rmul__",
+    np.true_divide: "__rtruediv__", np.floor_divide: "__rfloordiv__", np.remainder: "__rmod__",
+    np.bitwise_and: "__rand__", np.bitwise_or: "__ror__", np.equal: "__eq__",
+    np.not_equal: "__ne__", np.less: "__gt__", np.less_equal: "__ge__", np.greater: "__lt__",
+    np.greater_equal: "__le__",
+}  # fmt: skip
+"""The method that Python would call for a plain number on the left of each operator."""
+
 _AGGREGATIONS = ("count", "sum", "mean", "min", "max", "first", "last", "stddev", "variance")
 _METHOD_HINTS = {
     **{name: f"It is a function: write {name}(col('x'))." for name in _AGGREGATIONS},
@@ -76,7 +85,6 @@ class Expr(SuggestsMethods):
     """A node of the feature language. Creating one computes nothing."""
 
     __slots__ = ()
-    __array_ufunc__ = None  # so that NumPy scalars leave operations to the expression
     _noun = "an expression"
 
     def _hints(self) -> Mapping[str, str]:
@@ -92,6 +100,20 @@ class Expr(SuggestsMethods):
     __or__, __ror__ = _operator("or"), _reflected("or")
     __lt__, __le__ = _operator("lt"), _operator("le")
     __gt__, __ge__ = _operator("gt"), _operator("ge")
+
+    def __array_ufunc__(self, ufunc: np.ufunc, method: str, *inputs: Any, **options: Any) -> Expr:
+        """Lets a NumPy scalar stand on the left of an operator; refuses NumPy's functions."""
+        left = inputs[0]
+        if isinstance(left, np.ndarray) and left.ndim == 0:  # comparisons wrap their scalar
+            left = left[()]
+        is_operator = method == "__call__" and not options and ufunc in _REFLECTED
+        if is_operator and isinstance(left, np.generic):
+            result: Expr = getattr(self, _REFLECTED[ufunc])(left)
+            return result
+        raise DefinitionError(
+            f"expressions do not support NumPy's {ufunc.__name__}(), or arrays",
+            "Use operators, when(), or methods such as col('x').log(), sqrt(), clip(), is_null().",
+        )
 
     def __neg__(self) -> Expr:
         return _call("neg", self)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -9,11 +10,13 @@ from functools import reduce
 from operator import add
 from typing import Any
 
+import numpy as np
 import pytest
 
 import tondo.features as f
 from tondo.features import Source
 from tondo.features.errors import BadInput, DefinitionError
+from tondo.features.frozen import structure
 from tondo.features.serial import from_data, to_data
 
 
@@ -184,3 +187,32 @@ def test_a_request_view_is_tried_on_one_request() -> None:
     assert nothing == {"per_hour": None, "number": None, "filled": None, "at": now}
     with pytest.raises(BadInput, match="'v:hours', which the row lacks"):
         made.test({"km": 1.0, "text": ""}, now)
+
+
+@pytest.mark.parametrize(
+    "name",
+    ["add", "sub", "mul", "truediv", "floordiv", "mod", "lt", "le", "gt", "ge", "eq", "ne"],
+)
+@pytest.mark.parametrize("number", [np.float64(2.5), np.float32(2.5), np.int64(3), np.uint8(3)])
+def test_a_numpy_scalar_on_the_left_is_a_plain_number(name: str, number: Any) -> None:
+    """Thresholds often come from NumPy, as in ``np.median(amounts) < col("x")``."""
+    apply = getattr(operator, name)
+    assert structure(apply(number, f.col("x"))) == structure(apply(number.item(), f.col("x")))
+
+
+@pytest.mark.parametrize(
+    "write",
+    [np.log, np.isnan, lambda x: np.maximum(x, 0), lambda x: np.array([1, 2]) * x],
+)
+def test_numpy_functions_are_refused_with_a_hint(write: Any) -> None:
+    """NumPy's own TypeError does not say what to write instead."""
+    with pytest.raises(DefinitionError, match=r"col\('x'\).log\(\)"):
+        write(f.col("x"))
+
+
+def test_or_after_an_aggregation_warns_that_it_has_no_effect() -> None:
+    """``sum(x) or 0`` looks like a default, but Python evaluates it at once."""
+    total = f.sum(f.col("x"))
+    with pytest.warns(UserWarning, match=r"fill_null\(0\)") as caught:
+        assert (total or 0) is total
+    assert caught[0].filename == __file__
