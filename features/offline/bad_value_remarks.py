@@ -37,16 +37,20 @@ def bad_value_remarks(plan: ServicePlan, bad: BadValues, rows: int) -> list[str]
     return remarks
 
 
-def error_remarks(causes: Causes, errors: Mapping[str, int], total: str) -> list[str]:
+def error_remarks(
+    causes: Causes,
+    errors: Mapping[str, int],
+    total: str,
+    effect: str = "They are null, even after fill_null(), and have the state error online",
+) -> list[str]:
     """One remark for all features with the same causes. ``total`` is, for example, "9 rows"."""
     groups: dict[tuple[str, ...], dict[str, int]] = {}
     for ref, count in errors.items():
         groups.setdefault(causes[ref], {})[ref] = count
     return [
         f"Some values could not be computed: {_format_counts(counts, total)}. "
-        f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. They are "
-        "null, even after fill_null(), and have the state error online. Correct the data, or "
-        "leave such events out with .where()."
+        f"{'Possible causes' if len(reasons) > 1 else 'Cause'}: {'; '.join(reasons)}. {effect}. "
+        "Correct the data, or leave such events out with .where()."
         for reasons, counts in groups.items()
     ]
 

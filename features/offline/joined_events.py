@@ -8,11 +8,18 @@ from tempfile import gettempdir
 
 import pyarrow as pa
 
+from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.join import join_in_memory
 from tondo.features.joined import join_plan
 from tondo.features.offline.events import LakeEvents, events_of
 from tondo.features.offline.exchange import open_exchange, write_parts
-from tondo.features.offline.join import columns_read, join_local, read_snapshots, rows_to_join
+from tondo.features.offline.join import (
+    JoinReport,
+    columns_read,
+    join_local,
+    read_snapshots,
+    rows_to_join,
+)
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.lake_files import ahead
 from tondo.features.offline.outputs import scratch_beside
@@ -66,6 +73,14 @@ class JoinedEvents:
         for rows in join(plan, self._lake, snapshots, pieces, known):
             yield rows.select(columns)
 
+    def count_bad_values(self, snapshot: int, plan: ServicePlan) -> tuple[BadValues, int]:
+        """The errors and NaN in the joined columns of a plan, and the number of rows."""
+        known = self._source.available_at
+        pieces = self._table.pieces(snapshot, [*dict.fromkeys([*plan.key_columns, known])])
+        with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
+            report = _join_all(plan, self._lake, self._snapshots, pieces, known, folder)
+        return report.bad_values, report.rows
+
 
 def _has_few_events(plan: ServicePlan, lake: Lake) -> bool:
     """Whether a plan is known to read few events; tables outside do not tell their size."""
@@ -97,8 +112,20 @@ def _in_stages(
 ) -> Iterator[pa.Table]:
     """The same rows, from one join that has all pieces as its spine and reads each event once."""
     with scratch_beside(Path(gettempdir(), "tondo-joined")) as folder:
-        write_parts(folder / "rows.arrow", pieces)
-        rows, out = open_exchange(folder / "rows.arrow").read_all(), folder / "joined.arrow"
-        join_local(plan, lake, rows, out, time_column=known, snapshots=snapshots)
+        out = Path(_join_all(plan, lake, snapshots, pieces, known, folder).out)
         joined = open_exchange(out).read_all()  # mapped into memory, so it outlasts the folder
     return (joined.slice(start, PART_ROWS) for start in range(0, joined.num_rows or 1, PART_ROWS))
+
+
+def _join_all(
+    plan: ServicePlan,
+    lake: Lake,
+    snapshots: Mapping[str, int] | None,
+    pieces: Iterable[pa.Table],
+    known: str,
+    folder: Path,
+) -> JoinReport:
+    """Joins all pieces at once, and writes the result into a file in the folder."""
+    write_parts(folder / "rows.arrow", pieces)
+    rows, out = open_exchange(folder / "rows.arrow").read_all(), folder / "joined.arrow"
+    return join_local(plan, lake, rows, out, time_column=known, snapshots=snapshots)

@@ -14,8 +14,11 @@ import pyarrow as pa
 from tondo.features.algebra.view import micros
 from tondo.features.definitions import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
+from tondo.features.joined import join_plan
+from tondo.features.offline.bad_value_remarks import error_remarks, view_causes
 from tondo.features.offline.column_history import missing_history
 from tondo.features.offline.events import events_of
+from tondo.features.offline.joined_events import JoinedEvents
 from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import (
@@ -43,6 +46,7 @@ def stored_remarks(
         try:
             gaps = (text for view in readers for text in missing_history(view, lake, snapshot))
             yield from dict.fromkeys(gaps)
+            yield from _joined_error_remarks(source, readers, lake, snapshots)
             if source.id_columns or source.before_image:
                 table = events_of(source, lake)
                 read = partial(table.pieces, table.latest() if snapshot is None else snapshot)
@@ -51,6 +55,30 @@ def stored_remarks(
         except (BadInput, Conflict, NotFound, Unavailable) as error:
             # A table outside may have changed meanwhile, or have bad rows that were not needed.
             yield f"the rows of {source.name} could not be checked: {error.what}"
+
+
+def _joined_error_remarks(
+    source: Source, views: Sequence[FeatureView], lake: Lake, snapshots: Mapping[str, int] | None
+) -> Iterator[str]:
+    """Remarks on joined features that are errors, which the views see only as nulls."""
+    plan = join_plan(source, {name for view in views for name in view.columns_read()})
+    if plan is None:
+        return
+    causes = {ref: each for view in plan.views for ref, each in view_causes(view).items()}
+    fallible = join_plan(source, [out.column for out in plan.outputs if causes[out.ref]])
+    if fallible is None:
+        return
+    table = events_of(source, lake, snapshots)
+    assert isinstance(table, JoinedEvents)
+    snapshot = (snapshots or {}).get(source.table)
+    bad, rows = table.count_bad_values(table.latest() if snapshot is None else snapshot, fallible)
+    errors = {out.ref: bad.errors[out.ref] for out in fallible.outputs if bad.errors[out.ref]}
+    yield from error_remarks(
+        causes,
+        errors,
+        f"{rows_text(rows)} of {source.table}",
+        effect=f"The features of {source.name} treat them as null",
+    )
 
 
 def _conflict_remarks(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:

@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.errors import NotFound, Unavailable
+from tondo.features.joined import join_plan
 from tondo.features.language.expressions import Call, Col, Expr, Lit
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Lake
@@ -24,6 +25,8 @@ def text_constant_remarks(
     """A remark for each constant that a column only has in another spelling."""
     for view in views:
         source = view.view.source
+        if joined := join_plan(source, view.source_columns):
+            yield from text_constant_remarks(joined.views, lake, snapshots)
         readers: dict[str, dict[str, str]] = {}
         for name, aggregation in view.aggregations.items():
             for expr in aggregation.expressions():

@@ -37,6 +37,11 @@ v = f.FeatureView("v", entity=e, source=s, features={
     "other": f.count().where(col("text") != "N/A "),
 })
 r = f.RequestView("r", {}, {"twice": ref("v:parsed") * 2})
+sales = f.Source("sales", table="lake.sales", event_time="at", joins=[v],
+                 schema={"k": str, "at": datetime})
+sold = f.FeatureView("sold", entity=e, source=sales, features={
+    "worth": f.sum(col("v__parsed")), "others": f.max(col("v__other")),
+})
 labels = f.Source("labels", table="lake.labels", event_time="at", available_at="known",
                   schema={"k": str, "at": datetime, "known": datetime, "y": int})
 """
@@ -69,6 +74,20 @@ def test_errors_and_nan_are_reported_with_their_causes(store: Any, tmp_path: Pat
     assert [store.make_set(SPINE, "v:*")["remarks"] for _ in range(2)] == [remarks] * 2
     online = store.materialize("v")["remarks"]
     assert {r.replace("3 rows", "2 entities") for r in (cast, overflow)} <= set(online)
+
+
+def test_errors_and_misspelled_constants_behind_a_join_are_reported(
+    store: Any, tmp_path: Path
+) -> None:
+    """The sum skips the rows whose joined value is an error, so nothing else would show them."""
+    store.ingest("s", [event("a", 0), event("a", 5, "n/a"), event("b", 0)])
+    sales = [("a", 1), ("a", 6), ("a", 7), ("b", 1)]
+    store.ingest("sales", [{"k": key, "at": START + timedelta(day)} for key, day in sales])
+    remarks = store.write_join(SPINE, "sold:*", tmp_path / "out.csv")["remarks"]
+    spelling, error = remarks
+    assert "v:other compares text with 'N/A '" in spelling
+    assert "v:parsed in 2 of 4 rows of lake.sales. Cause: a value from 'text'" in error
+    assert error in store.materialize("sold")["remarks"]
 
 
 def test_right_values_get_no_remark(store: Any, tmp_path: Path) -> None:
