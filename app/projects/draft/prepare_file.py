@@ -35,10 +35,10 @@ _FUNCTIONS = {
     if inspect.isfunction(function) and function.__module__ == prepare_functions.__name__
 }
 _RESERVED = {*keyword.kwlist, *dir(builtins), *_FUNCTIONS, "folder", "pa", "pc", "pq", "prepare"}
-_RESERVED |= {"UTC", "datetime", "timedelta", "month_number"}
+_RESERVED |= {"UTC", "datetime", "timedelta", "month_number", "read_table"}
 _TIME_IMPORTS = {
     "datetime": "from datetime import UTC, datetime, timedelta\n",
-    "months": "from tondo.features.reading.spelled_dates import month_number\n",
+    "months": "month_number, ",
 }
 
 
@@ -144,7 +144,7 @@ _SCRIPT = '''\
 
 FROM (default: raw) has a file or a folder named after each of these tables. It must have all rows
 that are looked up or added up, not only the new ones. Load the files in TO (default: data) with
-`tondo ingest`.
+`tondo features ingest`.
 """
 
 import sys
@@ -155,9 +155,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.features.reading.files import data_files
-from tondo.features.reading.format import Format
-{months}from tondo.features.reading.table import TypedRows
+from tondo.features.preparing import {months}read_table
 
 PROJECT = Path(__file__).parent
 

@@ -9,24 +9,15 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.reading.files import data_files
-from tondo.features.reading.format import Format
-from tondo.features.reading.spelled_dates import month_number
-from tondo.features.reading.table import TypedRows
+from tondo.features.preparing import month_number, read_table
 
 
 def read(folder: Path, name: str, schema: dict[str, Any], **options: Any) -> pa.Table:
-    """Reads the file NAME.csv (or another format), or the folder NAME, as `tondo ingest` would."""
+    """Reads the file NAME.csv (or another format), or the folder NAME."""
     paths = sorted([*folder.glob(f"{name}.*"), *folder.glob(name)])
     if not paths:
         raise SystemExit(f"{folder} has no file or folder for the table {name}.")
-    pieces: list[pa.Table] = []
-    for file in data_files(paths):
-        rows = TypedRows.of(file, schema, Format(**options))
-        if file.kind != "json" and (missing := sorted(set(schema) - set(rows.columns))):
-            raise SystemExit(f"{file.path} lacks these columns: {', '.join(missing)}.")
-        pieces += rows.tables()
-    return pa.concat_tables(pieces).combine_chunks()
+    return read_table(paths, schema, **options)
 
 
 def cast(table: pa.Table, column: str, dtype: str) -> pa.Table:
