@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -28,8 +29,23 @@ _STYLES = (
 )
 
 
-def write_workbook(path: Path, sheets: Mapping[str, Sequence[Sequence[Any]]]) -> Path:
-    """A workbook with these sheets of rows."""
+@dataclass(frozen=True)
+class Formula:
+    """A cell with a formula, its stored result, and the result's type."""
+
+    result: str
+    kind: str = "n"
+
+
+def write_workbook(
+    path: Path,
+    sheets: Mapping[str, Sequence[Sequence[Any]]],
+    *,
+    merged: str = "",
+    is_calculated: bool = True,
+) -> Path:
+    """A workbook with these sheets of rows; ``merged`` is a range such as A2:A3."""
+    settings = "" if is_calculated else '<calcPr fullCalcOnLoad="1"/>'
     numbers = range(1, len(sheets) + 1)
     listed = "".join(
         f'<sheet name="{escape(name)}" sheetId="{n}" r:id="rId{n}"/>'
@@ -48,25 +64,30 @@ def write_workbook(path: Path, sheets: Mapping[str, Sequence[Sequence[Any]]]) ->
         file.writestr("xl/_rels/workbook.xml.rels", f"{package}{links}{styles}</Relationships>")
         file.writestr(
             "xl/workbook.xml",
-            f'<workbook xmlns="{_MAIN}" xmlns:r="{_LINKS}"><sheets>{listed}</sheets></workbook>',
+            f'<workbook xmlns="{_MAIN}" xmlns:r="{_LINKS}"><sheets>{listed}</sheets>'
+            f"{settings}</workbook>",
         )
         file.writestr("xl/styles.xml", _STYLES)
         for n, rows in zip(numbers, sheets.values(), strict=True):
-            file.writestr(f"xl/worksheets/sheet{n}.xml", _sheet(rows))
+            file.writestr(f"xl/worksheets/sheet{n}.xml", _sheet(rows, merged))
     return path
 
 
-def _sheet(rows: Sequence[Sequence[Any]]) -> str:
+def _sheet(rows: Sequence[Sequence[Any]], merged: str) -> str:
     lines = [
         f'<row r="{r}">{"".join(_cell(f"{chr(65 + c)}{r}", v) for c, v in enumerate(row))}</row>'
         for r, row in enumerate(rows, 1)
     ]
-    return f'<worksheet xmlns="{_MAIN}"><sheetData>{"".join(lines)}</sheetData></worksheet>'
+    data = f"<sheetData>{''.join(lines)}</sheetData>"
+    merges = f'<mergeCells><mergeCell ref="{merged}"/></mergeCells>' if merged else ""
+    return f'<worksheet xmlns="{_MAIN}">{data}{merges}</worksheet>'
 
 
 def _cell(place: str, value: Any) -> str:
     if value is None:
         return ""
+    if isinstance(value, Formula):
+        return f'<c r="{place}" t="{value.kind}"><f>1+2</f><v>{value.result}</v></c>'
     if isinstance(value, bool):
         return f'<c r="{place}" t="b"><v>{int(value)}</v></c>'
     if isinstance(value, datetime):

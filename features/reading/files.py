@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import hashlib
 import os
+import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -40,6 +41,7 @@ KINDS = {
 COMPRESSED = {".gz": "gzip", ".zst": "zstd", ".zstd": "zstd", ".bz2": "bz2", ".lz4": "lz4"}
 NAMES = ".parquet, .arrow, .csv, .ndjson, .json or .xlsx (text also as .gz or .zst)"
 _NO_VALUE = "__HIVE_DEFAULT_PARTITION__"
+_DELTA_REMOVAL = re.compile(rb'^\s*{\s*"remove"\s*:', re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,6 +110,7 @@ def _files_of(path: Path) -> Iterator[DataFile]:
 
 def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
     """The files below a folder, sorted, and whatever is left out, with the reason."""
+    _check_delta_log(folder)
     for entry in sorted(folder.iterdir()):
         if entry.name.startswith((".", "_")):  # by convention no data: _SUCCESS, .part-0.crc
             yield entry, "names that begin with _ or a dot are only read if you pass them directly"
@@ -121,6 +124,20 @@ def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
             yield from _entries(entry)
         else:
             yield entry, "permission denied"
+
+
+def _check_delta_log(folder: Path) -> None:
+    """Raises BadInput for a Delta table whose files may have rows that the table no longer has."""
+    log = folder / "_delta_log"
+    if not log.is_dir():
+        return
+    commits = sorted(log.glob("[0-9]*.json"))
+    is_complete = bool(commits) and commits[0].stem == "0" * 20
+    if not is_complete or any(_DELTA_REMOVAL.search(each.read_bytes()) for each in commits):
+        raise BadInput(
+            f"{folder} is a Delta table, whose files may still have overwritten or deleted rows",
+            f"Read it in place with Source(at=Delta({str(folder)!r})), or export it as Parquet.",
+        )
 
 
 def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.features.dtypes import DType, from_arrow, to_arrow
 from tondo.features.errors import BadInput
@@ -114,11 +115,27 @@ def typed(
         column = Column(place, name, piece.first_row, format, sign, remarks, piece.row_numbers)
         if name in names:
             arrays[name] = cast_column(column, piece.columns[names[name]], dtype)
+            _compare_with_folder(column, arrays[name], folders.get(name), dtype)
         elif folders.get(name) is not None:
             arrays[name] = _repeated(column, folders[name], dtype, piece.rows)
         else:
             arrays[name] = pa.nulls(piece.rows, to_arrow(dtype))
     return pa.table(arrays)
+
+
+def _compare_with_folder(column: Column, values: pa.Array, text: str | None, dtype: DType) -> None:
+    """Counts the rows that contradict a folder such as country=de; the file's values are used."""
+    # A folder may well name only the day of the times in it.
+    if text is None or dtype not in ("str", "int", "bool"):
+        return
+    try:
+        expected = cast_column(Column(column.file, column.name), pa.array([text]), dtype)[0]
+    except BadInput:
+        equal = 0
+    else:
+        equal = pc.sum(pc.equal(values, expected)).as_py() or 0
+    what = f"{column.name} is taken from the file, and differs from its folder {column.name}={text}"
+    column.remarks.add(what, len(values) - equal)
 
 
 def _repeated(column: Column, text: str | None, dtype: DType, rows: int) -> pa.Array:
@@ -191,11 +208,15 @@ class WholeFiles:
             piece.row_numbers,
         )
         if field.name in names:
-            return _cast(column, piece.columns[names[field.name]], field, self.needed)
+            values = _cast(column, piece.columns[names[field.name]], field, self.needed)
+            if field.name in self.needed and values.type == to_arrow(self.needed[field.name]):
+                text = file.folders.get(field.name)
+                _compare_with_folder(column, values, text, self.needed[field.name])
+            return values
         if file.folders.get(field.name) is None:
             return pa.nulls(piece.rows, field.type)
-        text = pa.array([file.folders[field.name]], pa.string())
-        return pa.repeat(_cast(column, text, field, self.needed)[0], piece.rows)
+        texts = pa.array([file.folders[field.name]], pa.string())
+        return pa.repeat(_cast(column, texts, field, self.needed)[0], piece.rows)
 
 
 def _names(reader: Reader, needed: Mapping[str, DType]) -> dict[str, str]:

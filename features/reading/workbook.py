@@ -5,16 +5,11 @@ from __future__ import annotations
 import csv
 import io
 import itertools
-import re
-from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import date, datetime
-from pathlib import Path
 from typing import Any
-from xml.etree import ElementTree
-from zipfile import BadZipFile, ZipFile
 
 import pyarrow as pa
 from python_calamine import CalamineError, CalamineWorkbook
@@ -27,6 +22,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.layout import LaidOut, layout_of
 from tondo.features.reading.names import plain
 from tondo.features.reading.piece import Piece
+from tondo.features.reading.workbook_xml import Masks, lost_cells, masks_of, shown
 
 _SAMPLE_ROWS = 1_000
 
@@ -60,13 +56,47 @@ class SheetRows(LaidOut):
         every = _texts(self.file, self.sheet, self.layout.decimal or ".", self.masks)
         rows = list(itertools.islice(every, self.layout.lines, None))
         places = range(len(self.names))
-        yield self.piece(
+        piece = self.piece(
             names,
             [
                 pa.array([row[p] or None if p < len(row) else None for row in rows], pa.string())
                 for p in places
             ],
         )
+        read = {self.names.index(name) for name in names}
+        remarks = (*self._check_lost_cells(read), *self._merged_cell_remarks(read))
+        yield replace(piece, remarks=(*piece.remarks, *remarks))
+
+    def _check_lost_cells(self, columns: Set[int]) -> list[str]:
+        """A remark on errors in these columns. Raises BadInput for a formula without a result."""
+        cells = lost_cells(self.file.path, self.sheet) if columns else []
+        cells = [cell for cell in cells if cell.row >= self.layout.lines and cell.column in columns]
+        for cell in cells:
+            if cell.error is None:
+                raise BadInput(
+                    f"{self.file.name}, cell {cell.name}: the formula has never been calculated",
+                    "Open the file in a spreadsheet program, recalculate it and save it; or write "
+                    "values instead of formulas.",
+                )
+        if not cells:
+            return []
+        count = "1 cell has an error" if len(cells) == 1 else f"{len(cells):,} cells have errors"
+        return [f"{self.file.name}: {count}, read as null: {cells[0].error} in {cells[0].name}"]
+
+    def _merged_cell_remarks(self, columns: Set[int]) -> Iterator[str]:
+        """A remark for each of these columns in which a merged cell spans several rows."""
+        with _opened(self.file) as book:
+            ranges = book.get_sheet_by_name(self.sheet).merged_cell_ranges or ()
+        merged = {
+            column
+            for (top, column), (bottom, _) in ranges
+            if bottom > top >= self.layout.lines and column in columns
+        }
+        for column in sorted(merged):
+            yield (
+                f"{self.file.name}: {self.names[column]} has merged cells, whose value is only in "
+                "their first row; it is null in the others. Unmerge them and fill in each row"
+            )
 
 
 def _sheet(file: DataFile, named: str | None) -> str:
@@ -116,90 +146,3 @@ def _text(value: Any, sign: str) -> str:
         is_whole = value.is_integer() and abs(value) < 2**53
         return str(int(value)) if is_whole else str(value).replace(".", sign)
     return value.isoformat() if isinstance(value, (datetime, date)) else str(value)
-
-
-_MAIN = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
-_LINK = "{http://schemas.openxmlformats.org/officeDocument/2006/relationships}id"
-_TOKEN = re.compile(r'"[^"]*"|\\.|\[[^\]]*\]|[_*].|[-0/ ()+:]')
-"""Quoted text, an escaped character, a colour, a width, a digit or a character as it is."""
-
-Mask = tuple[str, int]
-"""A text with a place for each digit, and their number."""
-Masks = Mapping[int, Mapping[int, Mask]]
-
-
-def masks_of(path: Path, sheet: str) -> Masks:
-    """Finds numbers that are shown as codes: 42 as 00042, or as C-0042. By row and column from 0.
-
-    Calamine, which reads all else, does not return formats. Older kinds of workbooks have none.
-    """
-    by_cell: dict[int, dict[int, Mask]] = defaultdict(dict)
-    if path.suffix.lower() in (".xlsx", ".xlsm"):
-        try:
-            with ZipFile(path) as book:
-                masks = _masks_by_style(book)
-                for row, column, style in _styled(book, sheet) if masks else ():
-                    if style in masks:
-                        by_cell[row][column] = masks[style]
-        except (BadZipFile, KeyError, ValueError, ElementTree.ParseError):
-            return {}  # a part that Excel itself would repair
-    return by_cell
-
-
-def shown(digits: str, mask: Mask) -> str:
-    """The text that Excel shows for a whole number."""
-    template, places = mask
-    digits = digits.zfill(places)
-    first = len(digits) - places + 1
-    return template.format(digits[:first], *digits[first:])
-
-
-def _mask(code: str) -> Mask | None:
-    """The mask of a format such as 00000 or "C-"0000, or None for that of a quantity."""
-    positive = code.partition(";")[0]
-    tokens = _TOKEN.findall(positive)
-    places = tokens.count("0")
-    if "".join(tokens) != positive or places < 2:
-        return None
-    return "".join("{}" if token == "0" else _literal(token) for token in tokens), places
-
-
-def _literal(token: str) -> str:
-    if token[0] in "[_*":
-        return ""
-    text = token[1:-1] if token[0] == '"' else token[-1]
-    return text.replace("{", "{{").replace("}", "}}")
-
-
-def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
-    styles = ElementTree.fromstring(book.read("xl/styles.xml"))
-    codes = {
-        each.get("numFmtId"): _mask(each.get("formatCode", ""))
-        for each in styles.iterfind(f"{_MAIN}numFmts/{_MAIN}numFmt")
-    }
-    formats = enumerate(styles.iterfind(f"{_MAIN}cellXfs/{_MAIN}xf"))
-    masks = ((number, codes.get(each.get("numFmtId"))) for number, each in formats)
-    return {number: mask for number, mask in masks if mask}
-
-
-def _styled(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
-    """The row, column and style of each number."""
-    with book.open(_part(book, sheet)) as part:
-        for _, cell in ElementTree.iterparse(part):
-            if cell.tag == f"{_MAIN}c" and cell.get("t", "n") == "n" and cell.get("s"):
-                letters = cell.get("r", "").rstrip("0123456789")
-                column = 0
-                for letter in letters:
-                    column = column * 26 + ord(letter) - 64
-                yield int(cell.get("r", "")[len(letters) :]) - 1, column - 1, int(cell.get("s", ""))
-            elif cell.tag == f"{_MAIN}row":
-                cell.clear()
-
-
-def _part(book: ZipFile, sheet: str) -> str:
-    """The file of a sheet."""
-    sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN}sheet")
-    link = next((each.get(_LINK) for each in sheets if each.get("name") == sheet), None)
-    links = ElementTree.fromstring(book.read("xl/_rels/workbook.xml.rels"))
-    target = next((each.get("Target", "") for each in links if each.get("Id") == link), "")
-    return target.lstrip("/") if target.startswith("/") else f"xl/{target}"

@@ -1,0 +1,166 @@
+"""Reads from the XML of Excel workbooks what calamine does not return: formats, and lost values."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from xml.etree import ElementTree
+from zipfile import BadZipFile, ZipFile
+
+_MAIN = "{http://schemas.openxmlformats.org/spreadsheetml/2006/main}"
+_LINK = "{http://schemas.openxmlformats.org/officeDocument/2006/relationships}id"
+_XML_SUFFIXES = (".xlsx", ".xlsm")
+_DAMAGE = (BadZipFile, KeyError, ValueError, ElementTree.ParseError)
+"""Errors from parts that Excel itself would repair, and that calamine may not need."""
+_FORMULA_OR_ERROR = re.compile(rb"""[<:]f[ >/]|t=["']e["']""")
+_TOKEN = re.compile(r'"[^"]*"|\\.|\[[^\]]*\]|[_*].|[-0/ ()+:]')
+"""Quoted text, an escaped character, a colour, a width, a digit or a character as it is."""
+
+Mask = tuple[str, int]
+"""A text with a place for each digit, and their number."""
+Masks = Mapping[int, Mapping[int, Mask]]
+
+
+def masks_of(path: Path, sheet: str) -> Masks:
+    """Finds numbers that are shown as codes: 42 as 00042, or as C-0042. By row and column from 0.
+
+    Calamine, which reads all else, does not return formats. Older kinds of workbooks have none.
+    """
+    by_cell: dict[int, dict[int, Mask]] = defaultdict(dict)
+    if path.suffix.lower() in _XML_SUFFIXES:
+        try:
+            with ZipFile(path) as book:
+                masks = _masks_by_style(book)
+                for row, column, style in _styled(book, sheet) if masks else ():
+                    if style in masks:
+                        by_cell[row][column] = masks[style]
+        except _DAMAGE:
+            return {}
+    return by_cell
+
+
+def shown(digits: str, mask: Mask) -> str:
+    """The text that Excel shows for a whole number."""
+    template, places = mask
+    digits = digits.zfill(places)
+    first = len(digits) - places + 1
+    return template.format(digits[:first], *digits[first:])
+
+
+def _mask(code: str) -> Mask | None:
+    """The mask of a format such as 00000 or "C-"0000, or None for that of a quantity."""
+    positive = code.partition(";")[0]
+    tokens = _TOKEN.findall(positive)
+    places = tokens.count("0")
+    if "".join(tokens) != positive or places < 2:
+        return None
+    return "".join("{}" if token == "0" else _literal(token) for token in tokens), places
+
+
+def _literal(token: str) -> str:
+    if token[0] in "[_*":
+        return ""
+    text = token[1:-1] if token[0] == '"' else token[-1]
+    return text.replace("{", "{{").replace("}", "}}")
+
+
+def _masks_by_style(book: ZipFile) -> Mapping[int, Mask]:
+    styles = ElementTree.fromstring(book.read("xl/styles.xml"))
+    codes = {
+        each.get("numFmtId"): _mask(each.get("formatCode", ""))
+        for each in styles.iterfind(f"{_MAIN}numFmts/{_MAIN}numFmt")
+    }
+    formats = enumerate(styles.iterfind(f"{_MAIN}cellXfs/{_MAIN}xf"))
+    masks = ((number, codes.get(each.get("numFmtId"))) for number, each in formats)
+    return {number: mask for number, mask in masks if mask}
+
+
+def _styled(book: ZipFile, sheet: str) -> Iterator[tuple[int, int, int]]:
+    """The row, column and style of each number."""
+    for cell in _cells(book, sheet):
+        if cell.get("t", "n") == "n" and cell.get("s"):
+            yield *_position(cell), int(cell.get("s", ""))
+
+
+def _cells(book: ZipFile, sheet: str) -> Iterator[ElementTree.Element]:
+    with book.open(_part(book, sheet)) as part:
+        for _, element in ElementTree.iterparse(part):
+            if element.tag == f"{_MAIN}c":
+                yield element
+            elif element.tag == f"{_MAIN}row":
+                element.clear()
+
+
+def _position(cell: ElementTree.Element) -> tuple[int, int]:
+    """The row and column of a cell, from 0."""
+    name = cell.get("r", "")
+    letters = name.rstrip("0123456789")
+    column = 0
+    for letter in letters:
+        column = column * 26 + ord(letter) - 64
+    return int(name[len(letters) :]) - 1, column - 1
+
+
+def _part(book: ZipFile, sheet: str) -> str:
+    """The file of a sheet."""
+    sheets = ElementTree.fromstring(book.read("xl/workbook.xml")).iter(f"{_MAIN}sheet")
+    link = next((each.get(_LINK) for each in sheets if each.get("name") == sheet), None)
+    links = ElementTree.fromstring(book.read("xl/_rels/workbook.xml.rels"))
+    target = next((each.get("Target", "") for each in links if each.get("Id") == link), "")
+    return target.lstrip("/") if target.startswith("/") else f"xl/{target}"
+
+
+@dataclass(frozen=True, slots=True)
+class LostCell:
+    """A cell that is read as empty or 0 although it is not; ``row`` and ``column`` count from 0.
+
+    ``error`` is a text such as #DIV/0!, or None for a formula whose result was never calculated.
+    """
+
+    name: str
+    row: int
+    column: int
+    error: str | None
+
+
+def lost_cells(path: Path, sheet: str) -> list[LostCell]:
+    """The errors of a sheet, and its formulas without a result. Older formats are not checked."""
+    if path.suffix.lower() not in _XML_SUFFIXES:
+        return []
+    try:
+        with ZipFile(path) as book:
+            return _lost_cells(book, sheet) if _may_have_lost_cells(book, sheet) else []
+    except _DAMAGE:
+        return []
+
+
+def _may_have_lost_cells(book: ZipFile, sheet: str) -> bool:
+    """A fast test that spares most sheets the parsing of their XML."""
+    with book.open(_part(book, sheet)) as part:
+        tail = b""
+        while block := part.read(1 << 20):
+            if _FORMULA_OR_ERROR.search(tail + block):
+                return True
+            tail = block[-8:]
+    return False
+
+
+def _lost_cells(book: ZipFile, sheet: str) -> list[LostCell]:
+    lost, zeros, has_results = [], [], False
+    for cell in _cells(book, sheet):
+        value, is_formula = cell.findtext(f"{_MAIN}v"), cell.find(f"{_MAIN}f") is not None
+        kind = cell.get("t", "n")
+        if kind == "e":
+            lost.append(LostCell(cell.get("r", ""), *_position(cell), value or "an error"))
+        elif is_formula and kind == "n" and value in (None, "", "0"):
+            formula = LostCell(cell.get("r", ""), *_position(cell), None)
+            (zeros if value else lost).append(formula)
+        elif is_formula:
+            has_results = True
+    # XlsxWriter stores 0 for every formula, and asks Excel to calculate them on opening.
+    settings = ElementTree.fromstring(book.read("xl/workbook.xml")).find(f"{_MAIN}calcPr")
+    is_deferred = settings is not None and settings.get("fullCalcOnLoad") in ("1", "true")
+    return lost + zeros if is_deferred and not has_results else lost
