@@ -29,7 +29,7 @@ from tondo.features.language.values import checked_value
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.column_history import missing_ids
-from tondo.features.offline.comparison import reload_remarks
+from tondo.features.offline.comparison import overlap_remarks, reload_remarks
 from tondo.features.offline.empty_facts import kept_value_remarks
 from tondo.features.offline.ingest import (
     ALL_TIME,
@@ -44,6 +44,7 @@ from tondo.features.offline.lake import Condition, source_table, with_table_sche
 from tondo.features.offline.load_review import Reader, added_rows, review
 from tondo.features.offline.stored_review import before_image_remarks
 from tondo.features.plan import ServicePlan, resolve
+from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
 from tondo.serving.inputs.fields import field, read_fields
@@ -107,7 +108,9 @@ def put_in(
                 options["readers"] = other_readers(platform, source)
                 report = replace_range(platform.lake(), source, files, span, **options)
     done = _ingested(report, source)
-    done["remarks"] += [*remarks, *_reviewed(platform, library, source, report, span, again)]
+    has_several_files = len(data_files(files)) > 1 if files else False
+    reviewed = _reviewed(platform, library, source, report, span, again, has_several_files)
+    done["remarks"] += [*remarks, *reviewed]
     views = [] if done["nothingToDo"] else to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)
@@ -144,6 +147,7 @@ def _reviewed(
     report: IngestReport,
     span: Range | None,
     again: bool,
+    has_several_files: bool,
 ) -> list[str]:
     """Remarks on the rows that a load added but that features will not count, or count twice."""
     if not (report.rows and report.snapshot):
@@ -157,6 +161,9 @@ def _reviewed(
         stored = with_table_schema(source, lake)
         remarks = list(review(read, stored, views))
         remarks += missing_ids(stored, lake, report.snapshot)
+        # Views read only the latest of equal facts, so their copies do no harm.
+        if has_several_files and not (source.id_columns or again or (source.has_facts and views)):
+            remarks += overlap_remarks(read, stored)
         flag = stored.before_image
         if flag and any(pc.any(rows[flag]).as_py() for rows in read([flag])):
             whole = added_rows(lake, source.table, None, report.snapshot)

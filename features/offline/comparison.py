@@ -101,6 +101,19 @@ def reload_remarks(
         yield f"these rows were added to the earlier ones, which still count. {hint}"
 
 
+def overlap_remarks(new: Reader, source: Source) -> Iterator[str]:
+    """A remark if a load of several files without ids has equal rows, as overlapping exports do."""
+    columns = [*source.given_columns]
+    digests = _joined([_digests(piece, source, columns) for piece in new(columns)])
+    if copies := len(digests) - len(np.unique(digests)):
+        yield (
+            f"these files have {rows_text(copies)} equal to another in all columns of "
+            f"{source.name}, and every copy counts. If the files overlap, name what identifies a "
+            f"row with event_id= in the source, apply it, and run: "
+            f"tondo features ingest {source.name} FILE --replace all"
+        )
+
+
 def _count_matches(
     rows: Iterable[pa.Table], others: Iterable[pa.Table], source: Source, columns: Sequence[str]
 ) -> int:

@@ -22,7 +22,7 @@ from tondo.features.offline.join import held, read_snapshots
 from tondo.features.offline.join_work import buckets_of_ids, event_side
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import scratch_beside, write_tables
-from tondo.features.offline.spine import EVENT_TIME, PART_ROWS
+from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_types
 from tondo.features.plan import ServicePlan
 
 _BUCKETS = 64
@@ -71,7 +71,7 @@ def write_dated_spine(
     no meaning but is always the same. Memory holds one bucket of entities at a time. Raises
     BadInput if the plan's views have different keys.
     """
-    keys, times = _one_key(plan), dates.times()
+    keys, times, types = _one_key(plan), dates.times(), spine_types(plan, time_column)
     read = read_snapshots(plan, lake, snapshots)
     with scratch_beside(out) as folder, held(lake, read):
         chunks = []
@@ -79,7 +79,6 @@ def write_dated_spine(
             chunks.append(folder / f"{number}.arrow")
             buckets = bucket_of(entities.select(keys), _BUCKETS)
             write_split(chunks[-1], entities, buckets, _BUCKETS)
-        types = {**plan.key_columns, time_column: "time"}
         header = pa.schema([(name, to_arrow(dtype)) for name, dtype in types.items()]).empty_table()
         rows = _rows(chunks, keys, times, time_column, plan.lag + (0 if inclusive else 1))
         write_tables(out, itertools.chain([header], rows))

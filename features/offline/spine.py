@@ -32,6 +32,18 @@ are never converted to each other: a key such as 007 would silently match nothin
 """
 
 
+def spine_types(plan: ServicePlan, time_column: str) -> dict[str, DType]:
+    """The columns that a spine needs. Raises BadInput if the time column has another purpose."""
+    types = {**plan.key_columns, **plan.request_columns}
+    if types.setdefault(time_column, "time") != "time":
+        raise BadInput(
+            f"{time_column!r} cannot be the time column: the features need it as "
+            f"{types[time_column]}",
+            "Name another column with --time.",
+        )
+    return types
+
+
 def spine_parts(
     spine: pa.Table | str | Path,
     plan: ServicePlan,
@@ -45,7 +57,7 @@ def spine_parts(
     their types, which are inferred for text files. ``remarks`` collects decisions about values.
     Raises NotFound for a missing file, BadInput for missing columns or values of another type.
     """
-    types: dict[str, DType] = {**plan.key_columns, **plan.request_columns, time_column: "time"}
+    types = spine_types(plan, time_column)
     if isinstance(spine, pa.Table):
         _check_columns(spine.column_names, types, time_column)
         yield from _repartitioned([spine])

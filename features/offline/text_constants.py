@@ -1,9 +1,10 @@
-"""Finds text constants that match no stored value only because of their case or spaces."""
+"""Finds text constants that match no stored value because of case, spaces or a typing error."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from difflib import get_close_matches
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -17,6 +18,9 @@ from tondo.features.plan import ViewPlan
 
 _SAMPLE_ROWS = 1_000_000
 """The search ends after so many rows without a similar value, so that joins stay fast."""
+_MOST_CATEGORIES = 1_000
+_LEAST_SIMILARITY = 0.85
+"""One wrong letter in seven, or one missing letter in four."""
 
 
 def text_constant_remarks(
@@ -40,8 +44,8 @@ def text_constant_remarks(
                 for text, stored in _other_spellings(pieces, column, features).items():
                     yield (
                         f"{features[text]} compares {column} with {text!r}, which no row of "
-                        f"{source.table} has, but some have {stored!r}. Case and spaces matter: "
-                        f"write {stored!r}."
+                        f"{source.table} has, but some have {stored!r}. Spelling, case and spaces "
+                        "must match exactly."
                     )
 
 
@@ -69,10 +73,19 @@ def _other_spellings(
             index = pc.index(normalized, _normalize(pa.array([text]))[0]).as_py()
             if index >= 0:
                 similar[text] = values[index].as_py()
+            elif len(values) <= _MOST_CATEGORIES and (word := _similar_word(text, values)):
+                similar[text] = word
         rows += piece.num_rows
         if not missing or (rows >= _SAMPLE_ROWS and missing.isdisjoint(similar)):
             break
     return {text: stored for text, stored in similar.items() if text in missing}
+
+
+def _similar_word(text: str, values: pa.Array) -> str | None:
+    """A value of which the text may be a misspelling. Codes with other digits are not."""
+    digits = [*filter(str.isdigit, text)]
+    words = [each for each in values.to_pylist() if [*filter(str.isdigit, each)] == digits]
+    return next(iter(get_close_matches(text, words, n=1, cutoff=_LEAST_SIMILARITY)), None)
 
 
 def _normalize(texts: pa.Array) -> pa.Array:

@@ -10,13 +10,16 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 import tondo
 from tondo.app.platform.compose import open_platform
 from tondo.features.errors import BadInput
 from tondo.features.offline import staged_join
+from tondo.features.offline.dated_spine import Dates, write_dated_spine
 from tondo.features.offline.join import in_this_process, run_join
+from tondo.features.offline.spine import spine_parts
 from tondo.features.plan import resolve
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
@@ -168,3 +171,47 @@ def test_messages_use_the_terms_of_the_input(store: Any, tmp_path: Path) -> None
     )
     with pytest.raises(BadInput, match="'NO' is not a time zone"):
         store.apply(tmp_path / "a.yaml")
+
+
+@pytest.mark.parametrize(
+    ("constant", "stored", "is_reported"),
+    [
+        ("shiped", "shipped", True),
+        ("cancelled", "canceled", True),
+        ("refunded", "shipped", False),
+        ("category_1", "category_2", False),
+    ],
+)
+def test_a_constant_with_a_typing_error_is_reported(
+    store: Any, tmp_path: Path, constant: str, stored: str, is_reported: bool
+) -> None:
+    """A value that merely has not occurred yet is not."""
+    (tmp_path / "definitions.py").write_text(DEFINITIONS.replace("N/A ", constant))
+    store.apply(tmp_path / "definitions.py")
+    store.ingest("s", [event("a", text=stored)])
+    remarks = store.write_join(SPINE, "v:other", tmp_path / "out.csv")["remarks"]
+    assert [f"some have {stored!r}" in remark for remark in remarks] == [True] * is_reported
+
+
+@pytest.mark.parametrize("shared", [0, 3])
+def test_files_that_overlap_in_one_load_are_reported(
+    store: Any, tmp_path: Path, shared: int
+) -> None:
+    """Without an id, their shared rows count twice."""
+    (tmp_path / "files").mkdir()
+    for name, days in (("first", range(10)), ("second", range(10 - shared, 20))):
+        rows = pa.Table.from_pylist([event("a", day) for day in days])
+        pq.write_table(rows, tmp_path / "files" / f"{name}.parquet")
+    remarks = store.ingest("s", tmp_path / "files")["remarks"]
+    assert ["3 rows equal to another" in remark for remark in remarks] == [True] * bool(shared)
+
+
+def test_a_key_cannot_be_the_time_column(store: Any, tmp_path: Path) -> None:
+    """Neither in generated rows, nor in a file."""
+    store.ingest("s", [event("a")])
+    platform = open_platform(home=tmp_path / "home")
+    plan, out = resolve(platform.library(), "v:total"), tmp_path / "out.arrow"
+    with pytest.raises(BadInput, match="'k' cannot be the time column"):
+        write_dated_spine(plan, platform.lake(), Dates(0, 10), out, "k")
+    with pytest.raises(BadInput, match="'k' cannot be the time column"):
+        next(spine_parts(pa.Table.from_pylist(SPINE), plan, "k"))
