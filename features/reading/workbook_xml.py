@@ -149,7 +149,9 @@ def _may_have_lost_cells(book: ZipFile, sheet: str) -> bool:
 
 
 def _lost_cells(book: ZipFile, sheet: str) -> list[LostCell]:
-    lost, zeros, has_results = [], [], False
+    lost: list[LostCell] = []
+    zeros: list[LostCell] = []
+    has_results = False
     for cell in _cells(book, sheet):
         value, is_formula = cell.findtext(f"{_MAIN}v"), cell.find(f"{_MAIN}f") is not None
         kind = cell.get("t", "n")
