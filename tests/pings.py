@@ -29,7 +29,7 @@ def ping_view(partitions: int) -> FeatureView:
 
 
 def ping(partition: int, number: int) -> dict[str, Any]:
-    """An event; every fifth comes twice, every eleventh has no time."""
+    """An event. Every fifth contradicts the one before it, and every eleventh has no time."""
     return {"id": f"{partition}.{number - (number % 5 == 4)}", "k": f"k{partition}.{number % 7}",
             "x": number / 8, "at": None if number % 11 == 3 else 1_000_000 * number}  # fmt: skip
 

@@ -103,7 +103,7 @@ def test_a_killed_worker_comes_back_and_loses_nothing(
     landed = platform.lake().scan("lake.pings").column(OFFSET).to_pylist()
     letters = platform.lake().scan("lake.pings_dead_letters").column(OFFSET).to_pylist()
     assert len(landed) == len(set(landed)) == accepted
-    assert len(letters) == len(set(letters)) == stats["malformed"] > 0
+    assert len(letters) == len(set(letters)) == stats["malformed"] + stats["duplicates"] > 0
     assert answered(worker.land.remote()) == {"rows": 0}
 
 

@@ -44,10 +44,10 @@ def test_partitions_move_as_nodes_come_and_die(tmp_path: Path) -> None:
         )
         assert heads(platform.online(), VERSION) == expected
         assert [{name: one[name] for name in OUTCOMES} for one in found["told"]] == told
-        for table, outcome in (
-            ("lake.pings", "accepted"),
-            ("lake.pings_dead_letters", "malformed"),
+        for table, outcomes in (
+            ("lake.pings", ["accepted"]),
+            ("lake.pings_dead_letters", ["malformed", "duplicates"]),
         ):
             landed = platform.lake().scan(table, columns=[PARTITION, OFFSET]).to_pylist()
             assert len({tuple(row.values()) for row in landed}) == len(landed)
-            assert len(landed) == sum(one[outcome] for one in told) > 0
+            assert len(landed) == sum(one[name] for one in told for name in outcomes) > 0

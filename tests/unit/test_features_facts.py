@@ -108,7 +108,7 @@ def test_what_needs_times_is_refused(more: dict[str, Any]) -> None:
 )
 def test_facts_are_not_counted(feature: Any, ttl: int | None) -> None:
     """Every load would be counted again, and a window needs to know when something happened."""
-    features = {"x": feature or last(col("bad"))}
+    features = {"x": last(col("bad")) if feature is None else feature}
     with pytest.raises(DefinitionError, match="facts that hold until they change"):
         FeatureView("v", entity=Entity("c", key="id"), source=CUSTOMERS, features=features, ttl=ttl)
 

@@ -45,6 +45,7 @@ def test_killed_at_every_point_again_and_again(tmp_path: Path) -> None:
     wanted = [(VERSION.view, key_bytes([f"k{key}"]) or b"") for key in range(4)]
     assert LmdbStore(home / "online").read(wanted, 1 << 60) == calm.read(wanted, 1 << 60)
     lake = IcebergLake(home / "lake")
-    for table, outcome in (("lake.s", "accepted"), ("lake.s_dead_letters", "malformed")):
+    rejected = stats["malformed"] + stats["duplicates"]  # each duplicate has other values
+    for table, events in (("lake.s", stats["accepted"]), ("lake.s_dead_letters", rejected)):
         landed = lake.scan(table).column(OFFSET).to_pylist()
-        assert len(landed) == len(set(landed)) == stats[outcome] > 0
+        assert len(landed) == len(set(landed)) == events > 0
