@@ -6,6 +6,7 @@ only the data can differ. Those of answered requests are what the model really g
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
@@ -419,11 +420,13 @@ def _column(feature: FeatureDrift) -> Data:
         "segment": feature.segment,
         "drifted": feature.drifted,
         "psi": feature.psi,
-        "psiThreshold": feature.psi_threshold,
+        # There is no threshold if either side has only missing values.
+        "psiThreshold": feature.psi_threshold if math.isfinite(feature.psi_threshold) else None,
         "missing": feature.missing,
         "missingReference": feature.missing_reference,
         "rows": feature.rows,
         "outside": feature.outside,
+        "outsideExpected": None if feature.outside is None else feature.outside_expected,
         "outsideThreshold": feature.outside_threshold,
         "commonestNew": feature.commonest,
         "commonestNewThreshold": feature.commonest_threshold,

@@ -112,7 +112,8 @@ def _metric(name: str) -> Any:
 
 def _text(data: Mapping[str, Any]) -> str:
     fresh = [_fresh(each) for each in data["freshness"]]
-    header = ["COLUMN", "SEGMENT", "DRIFTED", "PSI", "ABOVE", "MISSING", "IN TRAINING", "NEW"]
+    header = ["COLUMN", "SEGMENT", "DRIFTED", "PSI", "ABOVE"]
+    header += ["MISSING", "IN TRAINING", "NEW", "EXPECTED"]
     rules = [f"Rule/{n}: {made['decision']}: {made['why']}" for n, made in data["rules"].items()]
     rules += [f"started {data['run']}"] if data.get("run") else []
     table = aligned([header, *map(_cells, data["columns"])]) if data["columns"] else []
@@ -126,13 +127,15 @@ def _fresh(source: dict[str, Any]) -> str:
 
 
 def _cells(column: dict[str, Any]) -> list[str]:
+    has_psi = column["psiThreshold"] is not None
     return [
         column["column"],
         column["segment"] or "-",
         "yes" if column["drifted"] else "no",
-        f"{column['psi']:.4f}",
-        f"{column['psiThreshold']:.4f}",
+        f"{column['psi']:.4f}" if has_psi else "-",
+        f"{column['psiThreshold']:.4f}" if has_psi else "-",
         f"{column['missing']:.2%}",
         f"{column['missingReference']:.2%}",
         "-" if column.get("outside") is None else f"{column['outside']:.2%}",
+        "-" if column.get("outsideExpected") is None else f"{column['outsideExpected']:.2%}",
     ]

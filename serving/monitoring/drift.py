@@ -116,6 +116,7 @@ def _present(values: NDArray[np.float64]) -> NDArray[np.float64]:
 
 
 _SMOOTHING = 0.5
+_NOTABLE_SHARE = 0.01
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +141,9 @@ class FeatureDrift:
 
     ``outside`` is the share of its values, apart from missing ones, that training never had:
     numbers beyond the range, or new categories. It is None if the reference does not tell.
-    ``commonest`` is the share of the most frequent new category, if that is known.
+    ``outside_expected`` is that share in new rows that are like the training rows: a model does not
+    know their rarest categories either. ``commonest`` is the share of the most frequent new
+    category, if that is known.
     """
 
     feature: str
@@ -157,6 +160,7 @@ class FeatureDrift:
     commonest: float | None = None
     commonest_threshold: float = 1.0
     has_codes: bool = False
+    outside_expected: float = 0.0
 
     @property
     def name(self) -> str:
@@ -179,7 +183,9 @@ class FeatureDrift:
         if self.outside is not None and self.outside > self.outside_threshold:
             what = "new categories" if self.has_texts else "beyond the training range"
             within = " or new within it" if self.has_codes else ""
-            return f"{100 * self.outside:.3g}% {what}{within}"
+            usual = f" ({self.outside_expected:.0%} expected)"
+            is_usual = self.outside_expected >= _NOTABLE_SHARE
+            return f"{100 * self.outside:.3g}% {what}{within}{usual if is_usual else ''}"
         if self.commonest is not None and self.commonest > self.commonest_threshold:
             return f"{100 * self.commonest:.3g}% in one new category"
         return ""
@@ -301,6 +307,7 @@ def _compare(
         rows=window.total,
         outside=None if reference.limits is None else window.outside / max(1, window.present),
         outside_threshold=_outside_threshold(reference, window, alpha, policy.outside_floor),
+        outside_expected=reference.outside / max(1, reference.present),
         has_texts=reference.has_texts,
         has_codes=bool(reference.codes),
         commonest=None if commonest is None else commonest / max(1, window.present),

@@ -17,6 +17,7 @@ from tondo.app.api.console.drift_table import drift_table
 from tondo.app.control.input_ledger import Seen
 from tondo.app.control.specs import MonitorSpec
 from tondo.app.monitoring.drift import DriftResult, compare_counts, compare_rows
+from tondo.app.surface.monitoring import _cells
 from tondo.features import col
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, check
 from tondo.serving.monitoring.input_counts import (
@@ -174,6 +175,29 @@ def test_new_categories_are_not_missing_values(package: Package) -> None:
     assert "leg__distance has 5% beyond the training range" in result.text
     first = drift_table([result.data()], "")["rows"][:2]
     assert all(row["drifted"] and row["strength"] > 1 for row in first)
+
+
+def test_rare_categories_of_training_are_expected() -> None:
+    """The model does not know them either, so a large share of new ones need not be drift."""
+    random, draw = np.random.default_rng(5), STEADY["mostly unknown texts"]
+    training = draw(random, 20_000)
+    steady = compared(training, draw(random, 20_000))
+    assert steady.outside == pytest.approx(steady.outside_expected, abs=0.02)
+    assert steady.outside_expected > 0.5
+    assert not steady.drifted
+    changed = compared(training, np.char.add("new ", draw(random, 20_000)))
+    assert changed.novelty == f"100% new categories ({steady.outside_expected:.0%} expected)"
+
+
+def test_a_column_without_values_has_no_psi(package: Package) -> None:
+    """The stored result can still be shown."""
+    rows = flights_frame(1_000, seed=1)
+    index = rows.schema.get_field_index("leg__distance")
+    rows = rows.set_column(index, "leg__distance", pa.nulls(1_000, pa.float64()))
+    result = DriftResult("m", SPEC.family, 1, (0, 1), 1_000, compare_rows(package, rows, SPEC))
+    stored = orjson.loads(orjson.dumps(result.data()))
+    (column,) = [each for each in stored["columns"] if each["column"] == "leg__distance"]
+    assert _cells(column)[2:6] == ["yes", "-", "-", "100.00%"]
 
 
 def test_segments_have_ranges_of_their_own(package: Package) -> None:
