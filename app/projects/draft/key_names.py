@@ -90,11 +90,6 @@ def table_stems(name: str) -> frozenset[str]:
     return frozenset(stems | {re.sub(r"^(dim|fact|tbl)(?=....)", "", each) for each in stems})
 
 
-def is_own_key(name: str, table: str) -> bool:
-    """Whether a key names what its table lists, as id or customer_id does in customers."""
-    return stem(name) in {"", *table_stems(table)}
-
-
 def has_role(name: str, target: str) -> bool:
     """Whether a name is a stem with a role, as ``home_team_id`` and ``team_2`` are for ``team``."""
     words = [singular(word.rstrip("0123456789")) for word in _split(name)[0]]

@@ -81,13 +81,11 @@ class PrepareFile:
     def _call(self, step: Step) -> tuple[str, str, list[str]]:
         """The function for a step, a suffix for its result's name, and its further arguments."""
         match step:
-            case Read(name, same):
+            case Read(name):
                 table = self._originals[name]
                 self.inputs.append(table)
                 options = [text.replace("\n    ", "\n") for text in reading_options(table)]
-                options[:0] = [_enclose("same=[", map(literal, same), "]")] if same else []
-                arguments = [literal(name), _dict("schema", table.schema()), *options]
-                return "read_once" if same else "read", "", arguments
+                return "read", "", [literal(name), _dict("schema", table.schema()), *options]
             case Cast(column, dtype):
                 return "cast", "_typed", [literal(column), literal(dtype)]
             case AddConstant(column):

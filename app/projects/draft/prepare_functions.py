@@ -20,36 +20,6 @@ def read(folder: Path, name: str, schema: dict[str, Any], **options: Any) -> pa.
     return read_table(paths, schema, **options)
 
 
-def read_once(
-    folder: Path, name: str, schema: dict[str, Any], same: list[str], **options: Any
-) -> pa.Table:
-    """Reads the files in the folder NAME, without the rows that a later file has again.
-
-    Rows are compared in the columns `same`. Equal rows within one file all count.
-    """
-    paths = sorted([*folder.glob(f"{name}.*"), *folder.glob(f"{name}/**/*.*")])
-    paths = [path for path in paths if path.is_file() and path.name[0] not in "._~"]
-    if not paths:
-        raise SystemExit(f"{folder} has no file or folder for the table {name}.")
-    seen: set[tuple[str, int]] = set()
-    parts = []
-    for path in reversed(paths):
-        try:
-            table = read_table([path], schema, **options)
-        except pa.ArrowInvalid as error:
-            if "at least one table" in str(error):  # the file has no rows
-                continue
-            raise
-        counts: dict[str, int] = {}
-        is_new = []
-        for row in map(repr, zip(*(table[column].to_pylist() for column in same), strict=True)):
-            counts[row] = counts.get(row, 0) + 1
-            is_new.append((row, counts[row]) not in seen)
-            seen.add((row, counts[row]))
-        parts.append(table.filter(pa.array(is_new, pa.bool_())))
-    return pa.concat_tables(reversed(parts)).combine_chunks()
-
-
 def cast(table: pa.Table, column: str, dtype: str) -> pa.Table:
     """Converts a key to integers or to text."""
     values = table[column]

@@ -19,7 +19,6 @@ from tondo.app.projects.draft.future_times import future_notes
 from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
 from tondo.app.projects.draft.label_options import with_blanks_as_no
 from tondo.app.projects.draft.outcomes import Outcome, answer_notes
-from tondo.app.projects.draft.overlaps import without_overlap
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
 from tondo.app.projects.draft.sentinels import sentinel_notes
 from tondo.app.projects.draft.source_text import word
@@ -72,7 +71,6 @@ def draft_project(
     )
     guidance = replace(guidance, answer=answer)
     originals = tables
-    tables = [without_overlap(t, guidance, is_main=t.name == main.name) for t in tables]
     tables, timing = read_time_options(times, tables, predicted, guidance, is_forecast=ahead > 0)
     tables = [
         with_blanks_as_no(table, label.name, guidance, is_requested=blank_is_no)

@@ -9,13 +9,9 @@ Pairs = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Reads the files of a table. It is always the first step.
-
-    A row is dropped if a later file has one that is equal in the columns ``same``, if any.
-    """
+    """Reads the files of a table. It is always the first step."""
 
     table: str
-    same: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

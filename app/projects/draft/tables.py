@@ -84,8 +84,7 @@ class Table:
     times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
     the user what was decided while reading, such as leaving out a row of totals.
     ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
-    ``changes`` says what was added to it before its links were followed. ``file_rows`` has the
-    number of rows from each of the ``files``.
+    ``changes`` says what was added to it before its links were followed.
     """
 
     name: str
@@ -100,7 +99,6 @@ class Table:
     unread_times: Sequence[UnreadTime] = ()
     steps: Steps = ()
     changes: Sequence[str] = ()
-    file_rows: Sequence[int] = ()
 
     @property
     def rows(self) -> int:
@@ -211,7 +209,6 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
         files=[file.path for file in files],
         unread_times=inferred.unread_times,
         steps=(Read(group.name),),
-        file_rows=[len(by_file.get(file.path, ())) for file in files],
     )
 
 
