@@ -6,7 +6,6 @@ only the data can differ. Those of answered requests are what the model really g
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
@@ -420,8 +419,7 @@ def _column(feature: FeatureDrift) -> Data:
         "segment": feature.segment,
         "drifted": feature.drifted,
         "psi": feature.psi,
-        # There is no threshold if either side has only missing values.
-        "psiThreshold": feature.psi_threshold if math.isfinite(feature.psi_threshold) else None,
+        "psiThreshold": feature.psi_threshold,
         "missing": feature.missing,
         "missingReference": feature.missing_reference,
         "rows": feature.rows,

@@ -127,7 +127,8 @@ def _fresh(source: dict[str, Any]) -> str:
 
 
 def _cells(column: dict[str, Any]) -> list[str]:
-    has_psi = column["psiThreshold"] is not None
+    # The threshold of a column without values is infinite, which JSON stores as null.
+    has_psi = column["psiThreshold"] not in (None, float("inf"))
     return [
         column["column"],
         column["segment"] or "-",

@@ -117,6 +117,7 @@ def _present(values: NDArray[np.float64]) -> NDArray[np.float64]:
 
 _SMOOTHING = 0.5
 _NOTABLE_SHARE = 0.01
+"""Messages mention the expected share of new values if it is at least this."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,9 +184,10 @@ class FeatureDrift:
         if self.outside is not None and self.outside > self.outside_threshold:
             what = "new categories" if self.has_texts else "beyond the training range"
             within = " or new within it" if self.has_codes else ""
-            usual = f" ({self.outside_expected:.0%} expected)"
-            is_usual = self.outside_expected >= _NOTABLE_SHARE
-            return f"{100 * self.outside:.3g}% {what}{within}{usual if is_usual else ''}"
+            text = f"{100 * self.outside:.3g}% {what}{within}"
+            if self.outside_expected >= _NOTABLE_SHARE:
+                text += f" ({self.outside_expected:.0%} expected)"
+            return text
         if self.commonest is not None and self.commonest > self.commonest_threshold:
             return f"{100 * self.commonest:.3g}% in one new category"
         return ""

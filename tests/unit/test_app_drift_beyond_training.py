@@ -190,14 +190,15 @@ def test_rare_categories_of_training_are_expected() -> None:
 
 
 def test_a_column_without_values_has_no_psi(package: Package) -> None:
-    """The stored result can still be shown."""
+    """The result can be shown, both before and after it is stored as JSON."""
     rows = flights_frame(1_000, seed=1)
     index = rows.schema.get_field_index("leg__distance")
     rows = rows.set_column(index, "leg__distance", pa.nulls(1_000, pa.float64()))
     result = DriftResult("m", SPEC.family, 1, (0, 1), 1_000, compare_rows(package, rows, SPEC))
-    stored = orjson.loads(orjson.dumps(result.data()))
-    (column,) = [each for each in stored["columns"] if each["column"] == "leg__distance"]
-    assert _cells(column)[2:6] == ["yes", "-", "-", "100.00%"]
+    (column,) = [each for each in result.data()["columns"] if each["column"] == "leg__distance"]
+    assert column["psiThreshold"] == np.inf
+    for shown in (column, orjson.loads(orjson.dumps(column))):
+        assert _cells(shown)[2:6] == ["yes", "-", "-", "100.00%"]
 
 
 def test_segments_have_ranges_of_their_own(package: Package) -> None:
