@@ -11,6 +11,8 @@ from typing import Any
 
 import pyarrow as pa
 
+from tondo.features.boundary import boundary
+from tondo.features.dtypes import dtype_of, to_arrow
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
@@ -20,13 +22,18 @@ from tondo.features.reading.table import TypedRows
 __all__ = ["month_number", "read_table"]
 
 
-def read_table(paths: Sequence[Path], schema: Mapping[str, Any], **options: Any) -> pa.Table:
+@boundary
+def read_table(
+    paths: str | Path | Sequence[str | Path], schema: Mapping[str, Any], **options: Any
+) -> pa.Table:
     """Reads files and folders into one table, as `tondo features ingest` would read them.
 
     ``options`` are those of a ``Source``, such as ``times=``. Raises BadInput if a file lacks a
     column, or has a value that does not fit its type.
     """
-    pieces: list[pa.Table] = []
+    paths = [paths] if isinstance(paths, str | Path) else paths
+    schema = {name: dtype_of(kind) for name, kind in schema.items()}
+    pieces = [pa.schema([(name, to_arrow(dtype)) for name, dtype in schema.items()]).empty_table()]
     for file in data_files(paths):
         rows = TypedRows.of(file, schema, Format(**options))
         # A JSON file has no header: an object may leave out any field.

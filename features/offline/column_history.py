@@ -17,7 +17,7 @@ from tondo.features.sources import Source
 
 
 def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) -> Iterator[str]:
-    """Remarks on the rows that a view leaves out or misreads because they lack a column.
+    """Remarks on the rows that a view leaves out or misreads, such as those that lack a column.
 
     ``snapshot`` is by default the latest. Of a lake table, only file statistics are read.
     """
@@ -28,6 +28,7 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
         snapshot = outside.latest() if snapshot is None else snapshot
         required = [*dict.fromkeys((*_times(source), *view.entity.keys, *source.id_columns))]
         yield from _Gaps(view, outside.null_counts(snapshot, required, columns)).remarks()
+        yield from outside.reading_remarks(snapshot, columns)
     elif table := _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)

@@ -56,7 +56,7 @@ class DeltaEvents(OutsideTable):
             batches = QueryBuilder().register("t", table).execute(query)
             try:
                 for batch in pa.RecordBatchReader.from_stream(batches):
-                    yield shape.typed(batch, types)
+                    yield shape.typed(batch, types, self._remarks)
             except pa.ArrowInvalid as error:
                 if "not found" in str(error):  # its files are, but not its log
                     raise self._gone(snapshot) from error

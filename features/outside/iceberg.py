@@ -59,7 +59,7 @@ class IcebergEvents(OutsideTable):
             # One file at a time: given several, it reads them all before the first is asked for.
             for task in table.scan(row_filter=chosen, snapshot_id=snapshot).plan_files():
                 for batch in scan.to_record_batches([task]):
-                    yield shape.typed(batch, types)
+                    yield shape.typed(batch, types, self._remarks)
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()

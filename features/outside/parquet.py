@@ -10,9 +10,10 @@ from __future__ import annotations
 import os
 import zlib
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import cached_property, reduce
 from operator import and_
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import pyarrow as pa
@@ -27,11 +28,13 @@ from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import OutsideTable, Shape, Types, reaching
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import Remarks
-from tondo.features.reading.files import DataFile, folder_columns
+from tondo.features.reading.files import COMPRESSED, KINDS, DataFile, folder_columns, is_partition
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.table import TypedRows, typed
+from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current
 
 _BITS = 22
+_SHOWN = 5
 _SUFFIXES = ("", ".parquet", ".parq", ".pq")
 _HINT = "Check the address, and the credentials in the environment."
 
@@ -41,15 +44,15 @@ class ParquetEvents(OutsideTable):
 
     def schema(self) -> pa.Schema:
         """The columns of the newest file, and those of its folders, which are text."""
-        return self._schema(self._listed()[-1])
+        return self._schema(self._current()[-1])
 
     def latest(self) -> int:
         """The snapshot of all files."""
-        return _snapshot(self._listed())
+        return _snapshot(self._current())
 
     def as_of(self, moment: int) -> int:
         """The snapshot of the files that are no newer than a time."""
-        files = [file for file in self._listed() if _age(file) <= moment // 1_000]
+        files = [file for file in self._current() if _age(file) <= moment // 1_000]
         if not files:
             raise NotFound(f"{self.address} had no files then", "Use a later time.")
         return _snapshot(files)
@@ -62,6 +65,7 @@ class ParquetEvents(OutsideTable):
             if self._matches(file, where):
                 with reaching(self.address, _HINT, pa.ArrowInvalid):
                     rows = TypedRows.of(file, types, self.source.format)
+                    rows = replace(rows, remarks=self._remarks)
                     yield from rows.tables(self._groups(rows, where))
 
     def null_counts(
@@ -89,6 +93,26 @@ class ParquetEvents(OutsideTable):
                     for rows in TypedRows.of(file, unknown, self.source.format).tables():
                         counts.add_nulls(rows)
         return counts
+
+    def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
+        """Also names the files that may have rows but are not read."""
+        yield from super().reading_remarks(snapshot, columns)
+        _, root = self._place
+        others = (entry for entry in self._entries() if not _is_data(root, entry))
+        paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in others)
+        if names := sorted(str(path) for path in paths if _may_have_rows(path)):
+            more = f" and {len(names) - _SHOWN:,} more" if len(names) > _SHOWN else ""
+            yield (
+                f"{self.address}: left out {', '.join(names[:_SHOWN])}{more}. Only files that end "
+                "in .parquet, .parq or .pq, or have no suffix, are read, and no names that begin "
+                "with _ or a dot"
+            )
+
+    def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
+        """Also the columns in folder names, which the files may contradict."""
+        files = map(self._file, self._data_files(self._entries()))
+        in_folders = {name for file in files for name in file.folders}
+        return [*super()._doubtful_columns(columns), *(c for c in columns if c in in_folders)]
 
     def _matches(self, file: DataFile, where: Sequence[Condition]) -> bool:
         """Whether the values in the names of its folders match."""
@@ -131,19 +155,38 @@ class ParquetEvents(OutsideTable):
             files, root = FileSystem.from_uri(self.address)
             return files, root
 
-    def _listed(self) -> list[FileInfo]:
-        """The data files, the oldest first."""
+    def _entries(self) -> list[FileInfo]:
+        """All files in the folder and its subfolders."""
         files, root = self._place
         with reaching(self.address, _HINT, pa.ArrowInvalid):
             infos = files.get_file_info(FileSelector(root, allow_not_found=True, recursive=True))
             infos = infos or [files.get_file_info(root)]
-        data = [file for file in infos if file.type == FileType.File and _is_data(root, file)]
+        return [info for info in infos if info.type == FileType.File]
+
+    def _current(self) -> list[FileInfo]:
+        """The data files. Raises BadInput if a table format has replaced some of them."""
+        storage, root = self._place
+        entries = self._entries()
+        data = self._data_files(entries)
+        folders = {PurePosixPath(entry.path).parent for entry in entries}
+        tables = [folder.parent for folder in folders if folder.name in METADATA_FOLDERS]
+        tables += [folder for folder in _folders_around(root) if folder.name]
+        scheme = "".join(self.address.rpartition("://")[:2])
+        check_files_are_current(storage, [PurePosixPath(f.path) for f in data], tables, scheme)
+        return data
+
+    def _data_files(self, entries: Sequence[FileInfo]) -> list[FileInfo]:
+        """The data files among the entries, the oldest first."""
+        _, root = self._place
+        data = [entry for entry in entries if _is_data(root, entry)]
         if not data:
             raise NotFound(f"there are no Parquet files in {self.address}", _HINT)
         return sorted(data, key=lambda file: (_age(file), file.path))
 
     def _until(self, snapshot: int) -> list[FileInfo]:
-        files = [file for file in self._listed() if _age(file) <= snapshot >> _BITS]
+        files = [
+            file for file in self._data_files(self._entries()) if _age(file) <= snapshot >> _BITS
+        ]
         if not files or _snapshot(files) != snapshot:
             raise NotFound(
                 f"files of {self.address} were changed or removed since it was read",
@@ -178,6 +221,21 @@ def _snapshot(files: Sequence[FileInfo]) -> int:
 def _age(file: FileInfo) -> int:
     """When the file was written, in ms since 1970."""
     return int(file.mtime_ns // 1_000_000)
+
+
+def _may_have_rows(path: PurePosixPath) -> bool:
+    """Whether a file is named like data, unlike markers, checksums and a table's metadata."""
+    suffixes = {suffix.lower() for suffix in path.suffixes}
+    is_metadata = ".crc" in suffixes or not set(METADATA_FOLDERS).isdisjoint(path.parts)
+    return not is_metadata and bool(suffixes & {*KINDS, *COMPRESSED, ".snappy", ".orc", ".avro"})
+
+
+def _folders_around(root: str) -> Iterator[PurePosixPath]:
+    """The folders above a partition or Iceberg's ``data``, one of which may be the table."""
+    folder = Path(root)
+    while is_partition(folder) or folder.name == "data" or folder.suffix == ".parquet":
+        folder = folder.parent
+        yield PurePosixPath(folder)
 
 
 def _is_data(root: str, file: FileInfo) -> bool:

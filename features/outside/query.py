@@ -72,7 +72,7 @@ class QueryEvents(OutsideTable):
         query = select(shape.needed(types), self._from, bounds, self._quote)
         with self._answer(query) as rows:
             for batch in rows:
-                yield matching(shape.typed(_plain(batch), types), [available])
+                yield matching(shape.typed(_plain(batch), types, self._remarks), [available])
 
     def null_counts(
         self, snapshot: int, columns: Sequence[str], others: Sequence[str] = ()

@@ -80,14 +80,21 @@ class Shape:
                 bounds.append(Condition(column, "==", condition.value))
         return bounds
 
-    def typed(self, rows: pa.RecordBatch | pa.Table, types: Mapping[str, DType]) -> pa.Table:
+    def typed(
+        self,
+        rows: pa.RecordBatch | pa.Table,
+        types: Mapping[str, DType],
+        remarks: Remarks | None = None,
+    ) -> pa.Table:
         """Rows of the table in the declared types; columns that it lacks are null.
 
         Raises BadColumn for a value that cannot be converted.
         """
         names = {name: there for name, there in self.names.items() if name in types}
         piece = Piece({n: nested_column(rows, n) for n in names.values()}, rows.num_rows)
-        return typed(self.source.table, piece, types, self.source.format, names, Remarks())
+        return typed(
+            self.source.table, piece, types, self.source.format, names, remarks or Remarks()
+        )
 
     def keeps_nulls(self, columns: Iterable[str]) -> bool:
         """Whether these are top-level columns whose conversion adds no nulls, as blank text may."""
@@ -180,6 +187,7 @@ class OutsideTable(ABC):
     def __init__(self, source: Source) -> None:
         self.source = source
         self.address = str(source.at)
+        self._remarks = Remarks()  # on the values that `rows` has converted
 
     def names(self) -> Sequence[str]:
         """The names of the columns that the source declares."""
@@ -233,6 +241,23 @@ class OutsideTable(ABC):
             counts.rows += rows.num_rows
             counts.add_nulls(rows)
         return counts
+
+    def reading_remarks(self, snapshot: int, columns: Sequence[str]) -> Iterator[str]:
+        """The remarks that loading these columns would give. Only doubtful columns are read."""
+        self._remarks = Remarks()
+        types = {name: self.source.columns[name] for name in self._doubtful_columns(columns)}
+        for _ in self.rows(snapshot, types, ()) if types else ():
+            pass
+        yield from (f"{self.address}: {text}" for text in self._remarks.texts())
+
+    def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
+        """The time columns that are stored as text or in a zone whose clocks may change."""
+        shape = Shape.of(self.source, self.schema())
+        is_local = self.source.format.zone not in (None, "UTC")
+        kinds = {field.name: kind_of(field.type) for field in flattened(shape.schema)[2]}
+        doubtful = ("text", "local time") if is_local else ("text",)
+        times = (name for name in columns if self.source.columns[name] == "time")
+        return [name for name in times if kinds.get(shape.names.get(name)) in doubtful]
 
     def scan(
         self, snapshot: int, columns: Sequence[str], where: Sequence[Condition] = ()

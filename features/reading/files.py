@@ -5,19 +5,20 @@ from __future__ import annotations
 import csv
 import hashlib
 import os
-import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import takewhile
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 from urllib.parse import unquote
 
 import pyarrow as pa
+from pyarrow.fs import LocalFileSystem
 
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.frozen import FrozenMap
+from tondo.features.reading.table_formats import check_files_are_current
 
 KINDS = {
     ".parquet": "parquet",
@@ -41,7 +42,6 @@ KINDS = {
 COMPRESSED = {".gz": "gzip", ".zst": "zstd", ".zstd": "zstd", ".bz2": "bz2", ".lz4": "lz4"}
 NAMES = ".parquet, .arrow, .csv, .ndjson, .json or .xlsx (text also as .gz or .zst)"
 _NO_VALUE = "__HIVE_DEFAULT_PARTITION__"
-_DELTA_REMOVAL = re.compile(rb'^\s*{\s*"remove"\s*:', re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,12 +66,17 @@ class DataFile:
 def data_files(paths: Iterable[str | Path]) -> list[DataFile]:
     """The data files at the paths; those of a folder are sorted by name.
 
-    Raises NotFound for a missing path, BadInput for an unknown file type or an empty folder.
+    Raises NotFound for a missing path, and BadInput for an unknown file type, an empty folder, or
+    outdated files of a Delta, Iceberg or Hudi table.
     """
     files = [file for path in paths for file in _files_of(Path(path))]
     if not files:
         raise BadInput("no file was given", f"Name one or more files: {NAMES}.")
-    return files
+    parquet = [file for file in files if KINDS.get(file.suffix.lower()) == "parquet"]
+    absolute = [PurePosixPath(file.resolve()) for file in parquet]
+    folders = (folder for file in absolute for folder in file.parents)
+    check_files_are_current(LocalFileSystem(), absolute, folders)
+    return [data_file(file) for file in files]
 
 
 def data_file(path: str | Path) -> DataFile:
@@ -94,23 +99,22 @@ def file_digest(path: Path) -> str:
         return f"sha256:{hashlib.file_digest(file, 'sha256').hexdigest()}"
 
 
-def _files_of(path: Path) -> Iterator[DataFile]:
+def _files_of(path: Path) -> Iterator[Path]:
     if not path.exists():
         folder = next(folder for folder in path.absolute().parents if folder.exists())
         raise NotFound(f"there is no file {path}", f"Look in {folder}.")
     if not path.is_dir():
-        yield data_file(path)
+        yield path
         return
     files = [entry for entry, why in _entries(path) if why is None]
     if not files:
         what = "; ".join([f"there is no file in {path}", *omission_remarks([path])])
         raise BadInput(what, f"Name a file or a folder of files: {NAMES}.")
-    yield from map(data_file, files)
+    yield from files
 
 
 def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
     """The files below a folder, sorted, and whatever is left out, with the reason."""
-    _check_delta_log(folder)
     for entry in sorted(folder.iterdir()):
         if entry.name.startswith((".", "_")):  # by convention no data: _SUCCESS, .part-0.crc
             yield entry, "names that begin with _ or a dot are only read if you pass them directly"
@@ -124,20 +128,6 @@ def _entries(folder: Path) -> Iterator[tuple[Path, str | None]]:
             yield from _entries(entry)
         else:
             yield entry, "permission denied"
-
-
-def _check_delta_log(folder: Path) -> None:
-    """Raises BadInput for a Delta table whose files may have rows that the table no longer has."""
-    log = folder / "_delta_log"
-    if not log.is_dir():
-        return
-    commits = sorted(log.glob("[0-9]*.json"))
-    is_complete = bool(commits) and commits[0].stem == "0" * 20
-    if not is_complete or any(_DELTA_REMOVAL.search(each.read_bytes()) for each in commits):
-        raise BadInput(
-            f"{folder} is a Delta table, whose files may still have overwritten or deleted rows",
-            f"Read it in place with Source(at=Delta({str(folder)!r})), or export it as Parquet.",
-        )
 
 
 def omission_remarks(paths: Iterable[str | Path]) -> Iterator[str]:

@@ -1,0 +1,110 @@
+"""Refuses Parquet files whose rows a Delta, Iceberg or Hudi table has overwritten or deleted.
+
+These formats leave old files in place, and only their metadata says which files are current.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from pathlib import PurePosixPath
+from urllib.parse import unquote
+
+import orjson
+from pyarrow.fs import FileSelector, FileSystem, FileType
+
+from tondo.features.errors import BadInput
+
+METADATA_FOLDERS = ("_delta_log", "metadata", ".hoodie")
+"""The subfolders in which Delta, Iceberg and Hudi keep their metadata."""
+_DELTA_COMMIT = re.compile(r"\d{20}\.json")
+_ICEBERG_VERSION = re.compile(r"v?(\d+).*\.metadata\.json(?:\.gz)?")
+
+
+def check_files_are_current(
+    storage: FileSystem,
+    files: Sequence[PurePosixPath],
+    folders: Iterable[PurePosixPath],
+    scheme: str = "",
+) -> None:
+    """Raises BadInput if one of the folders is a table whose rows may differ from the files'.
+
+    ``scheme``, such as ``s3://``, turns a path on the storage into an address.
+    """
+    for root in sorted(set(folders)):
+        delta, iceberg, hudi = (_names_in(storage, root / name) for name in METADATA_FOLDERS)
+        if not (delta or iceberg or hudi):
+            continue
+        inside, address = [file for file in files if file.is_relative_to(root)], f"{scheme}{root}"
+        if delta and _has_old_delta_files(storage, root, delta, inside):
+            raise _refusal(address, "a Delta", f"Delta({address!r})")
+        if newest := _newest_iceberg_metadata(iceberg):
+            metadata = f"{address}/metadata/{newest}"
+            names = {file.name for file in inside if file.is_relative_to(root / "data")}
+            if names and not names <= _current_iceberg_files(metadata):
+                raise _refusal(address, "an Iceberg", f"Iceberg({metadata!r})")
+        if "hoodie.properties" in hudi and inside:
+            raise _refusal(address, "a Hudi", None)
+
+
+def _refusal(address: str, kind: str, reader: str | None) -> BadInput:
+    return BadInput(
+        f"{address} is {kind} table, whose files may still have overwritten or deleted rows",
+        f"Read it in place with Source(at={reader}), or export it as Parquet."
+        if reader
+        else "Export its current rows as Parquet, and read those files.",
+    )
+
+
+def _names_in(storage: FileSystem, folder: PurePosixPath) -> list[str]:
+    """The names of the files in a folder; none if it does not exist or cannot be listed."""
+    try:
+        entries = storage.get_file_info(FileSelector(str(folder), allow_not_found=True))
+    except OSError:  # a reader may have no permission for the folders above its data
+        return []
+    return sorted(entry.base_name for entry in entries if entry.type == FileType.File)
+
+
+def _has_old_delta_files(
+    storage: FileSystem, root: PurePosixPath, log: Sequence[str], files: Sequence[PurePosixPath]
+) -> bool:
+    """Replays the log, since the ``deltalake`` package is optional.
+
+    A file whose commit has expired from the log cannot be confirmed, and counts as old.
+    """
+    is_current: dict[PurePosixPath, bool] = {}
+    commits = list(filter(_DELTA_COMMIT.fullmatch, log))
+    try:
+        for commit in commits:
+            with storage.open_input_stream(str(root / "_delta_log" / commit)) as stream:
+                actions = [orjson.loads(line) for line in stream.read().splitlines() if line]
+            for kind in ("remove", "add"):  # one commit may remove a file and add it again
+                for change in (action[kind] for action in actions if action.get(kind)):
+                    is_whole = kind == "add" and not change.get("deletionVector")
+                    is_current[root / unquote(change["path"])] = is_whole
+    except (OSError, orjson.JSONDecodeError):
+        return True
+    has_all_commits = commits[:1] == [f"{0:020}.json"]
+    for file in files:
+        # A part file that no commit names is left over from a failed write.
+        is_unrelated = has_all_commits and not file.name.startswith("part-")
+        if not is_current.get(file, is_unrelated):
+            return True
+    return False
+
+
+def _newest_iceberg_metadata(names: Iterable[str]) -> str | None:
+    matches = filter(None, map(_ICEBERG_VERSION.fullmatch, names))
+    by_version = {int(match[1]): match[0] for match in matches}
+    return by_version[max(by_version)] if by_version else None
+
+
+def _current_iceberg_files(metadata: str) -> set[str]:
+    """The names of the data files of which the table has all rows."""
+    from pyiceberg.table import StaticTable
+
+    try:
+        tasks = StaticTable.from_metadata(metadata).scan().plan_files()
+        return {PurePosixPath(task.file.file_path).name for task in tasks if not task.delete_files}
+    except (OSError, ValueError):  # a copy of a table still refers to the original's manifests
+        return set()
