@@ -233,8 +233,15 @@ def _cast_json(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
         return cast_column(column, pa.array(values), dtype)
     except BadColumn:
         raise
-    except (OverflowError, pa.ArrowInvalid) as error:
-        raise column.refused(f": {error}", HINTS[dtype]) from None
+    except (OverflowError, pa.ArrowInvalid):
+        # Arrow refuses integers beyond 64 bits, and beyond 53 bits among floats.
+        row = max(
+            (i for i, v in enumerate(values) if type(v) is int),
+            key=lambda i: abs(values[i]),
+            default=0,
+        )
+        hint = "If it is an id, write it in quotes and declare the column as str."
+        raise column.bad_value(row, values[row], "has too many digits to store", hint) from None
 
 
 _JSON: Mapping[DType, set[type]] = {

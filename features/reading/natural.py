@@ -158,5 +158,7 @@ def suggested_type(column: Column, values: Any) -> tuple[DType | None, str]:
 def _array(column: Column, values: list[Any]) -> pa.Array:
     try:
         return pa.array(values)
-    except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError) as error:
+    except OverflowError:
+        raise column.refused(" has integers beyond 64 bits", "Write them in quotes.") from None
+    except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
         raise column.refused(f" mixes types: {error}", "Use one type.") from None

@@ -277,13 +277,18 @@ def _of_json(reader: Reader, names: Mapping[str, str]) -> dict[str, pa.DataType]
         for name, there in names.items():
             try:
                 kind = pa.array(piece.columns[there]).type
-            except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError) as error:
+                both = [pa.schema([(name, types[name])]), pa.schema([(name, kind)])]
+                types[name] = pa.unify_schemas(both, promote_options="permissive").field(0).type
+            except OverflowError:
+                raise BadInput(
+                    f"{reader.file.name}, column {name!r} has integers beyond 64 bits",
+                    "Write them in quotes, or remove the column.",
+                ) from None
+            except (pa.ArrowInvalid, pa.ArrowTypeError) as error:
                 raise BadInput(
                     f"{reader.file.name}, column {name!r} mixes types: {error}",
                     "Use one type, or remove the column.",
                 ) from None
-            both = [pa.schema([(name, types[name])]), pa.schema([(name, kind)])]
-            types[name] = pa.unify_schemas(both, promote_options="permissive").field(0).type
     return types
 
 

@@ -22,6 +22,7 @@ from tondo.features.reading.format import MONTHS, ORDERS, SERIAL, UNITS
 from tondo.features.reading.numbers import HINTS, strict_cast, tidy
 from tondo.features.reading.spelled_dates import PIVOT, date_of_digits, respelled
 from tondo.features.reading.stamps import local_times_of_stamps
+from tondo.features.reading.utc_offsets import check_utc_offsets
 
 Parts = dict[str, pa.Array]
 UTC = SCALARS["time"]
@@ -65,6 +66,7 @@ _EARLIEST, _LATEST = 100_000_000, 4_200_000_000
 
 def times_of_text(column: Column, texts: pa.Array) -> pa.Array:
     """Parses ISO 8601, dates with the names of months or in the format's order, and numbers."""
+    check_utc_offsets(column, texts)
     if (instants := strict_cast(texts, UTC)) is not None:
         return instants
     plain = tidy(texts)

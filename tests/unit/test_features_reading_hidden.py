@@ -11,6 +11,7 @@ from deltalake import DeltaTable, write_deltalake
 
 from tests.workbooks import Formula, write_workbook
 from tondo.features.errors import BadInput
+from tondo.features.preparing import read_table
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows, WholeFiles
@@ -83,3 +84,18 @@ def test_a_delta_folder_is_refused_once_rows_were_removed(tmp_path: Path, change
     for folder in (tmp_path / "t", tmp_path):
         with pytest.raises(BadInput, match="is a Delta table"):
             data_files([folder])
+
+
+def test_a_file_with_only_a_header_is_an_empty_table(tmp_path: Path) -> None:
+    """It has the declared types."""
+    (tmp_path / "a.csv").write_text("k,x\n")
+    table = read_table(tmp_path / "a.csv", {"k": str, "x": float})
+    assert (table.num_rows, table.schema.types) == (0, [pa.string(), pa.float64()])
+
+
+@pytest.mark.parametrize("dtype", ["int", "float", "time"])
+def test_a_json_integer_beyond_64_bits_is_refused_with_its_row(tmp_path: Path, dtype: str) -> None:
+    """Arrow's own message names neither the row nor the value."""
+    (tmp_path / "a.ndjson").write_text(f'{{"x": 1}}\n{{"x": {2**64 - 1}}}\n')
+    with pytest.raises(BadInput, match=f"row 2: {2**64 - 1} has too many digits"):
+        read_table(tmp_path / "a.ndjson", {"x": dtype})

@@ -1,0 +1,43 @@
+"""Finds text that parses as a time with a UTC offset but may be a range, such as 17:00-18:00."""
+
+from __future__ import annotations
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.reading.column import Column
+
+_DATE = r"\d[-/.]\d{1,2}[-/.]\d{1,4}"
+_CLOCK = r"\d:\d\d(?:[.,]\d+)?(?: ?[aApP][mM])?"
+_BEYOND_ALL_ZONES = r"-(?:1[3-9]|[2-9]\d)(?::?\d\d)?|-12:?(?:0[1-9]|[1-5]\d)|[-+]\d\d:?[6-9]\d"
+_IMPOSSIBLE = rf"(?:{_DATE}|{_CLOCK}) ?(?:{_BEYOND_ALL_ZONES})"
+_RANGE = r" (?P<start>\d{1,2}:\d\d) ?-(?P<end>\d\d:\d\d)"
+_DATE_AND_NUMBER = rf"{_DATE} ?-\d\d(?::?\d\d)?"
+_HINT = "If it is a range, keep only its start or its end, as in 2025-07-01 17:00."
+
+
+def check_utc_offsets(column: Column, texts: pa.Array) -> None:
+    """Raises BadColumn for an offset that no time zone has, and remarks on doubtful ones."""
+    if not _ends_with(texts, f"{_IMPOSSIBLE}|{_RANGE}|{_DATE_AND_NUMBER}").true_count:
+        return
+    if (bad := pc.index(_ends_with(texts, _IMPOSSIBLE), True).as_py()) >= 0:
+        why = "ends in a UTC offset that no time zone has"
+        raise column.bad_value(bad, texts[bad].as_py(), why, _HINT)
+    start, end = pc.extract_regex(texts, rf"{_RANGE}\s*$").drop_null().flatten()
+    rising = pc.less(pc.utf8_lpad(start, 5, "0"), end).true_count
+    # With a real offset, most times of day are later than the offset is long.
+    if rising > len(start) / 2:
+        column.remarks.add(
+            f"column {column.name!r} has times that look like ranges (09:00-10:00). "
+            "The second part was read as a UTC offset",
+            rising,
+        )
+    column.remarks.add(
+        f"column {column.name!r} has dates followed by a number (2025-07-01-05). "
+        "The number was read as a UTC offset, not as a time of day,",
+        _ends_with(texts, _DATE_AND_NUMBER).true_count,
+    )
+
+
+def _ends_with(texts: pa.Array, pattern: str) -> pa.Array:
+    return pc.match_substring_regex(texts, rf"(?:{pattern})\s*$")
