@@ -17,6 +17,7 @@ from tondo.app.platform.change_record import failure_on_record, on_record
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import TABLE_PROJECT
 from tondo.app.platform.table_owners import batch_table, predictions_table
+from tondo.app.store.expired_rows import expired_join_remarks
 from tondo.app.store.large_work import join_with, runner_for
 from tondo.app.store.load_lock import load_lock
 from tondo.app.store.origins import Origin, marked_origins, origin_mark
@@ -139,6 +140,7 @@ def _write_predictions(
         of_values = [
             *bad_value_remarks(plan, report.bad_values, report.rows),
             *empty_feature_remarks(plan, joined),
+            *expired_join_remarks(platform, plan, rows, time_column, report.snapshots),
             *text_constant_remarks(plan.views, lake, report.snapshots),
         ]
         conflicts = list(stored_remarks((each.view for each in plan.views), lake, report.snapshots))

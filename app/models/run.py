@@ -41,6 +41,7 @@ from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result
 from tondo.app.platform.submitters import current_job
+from tondo.app.store.expired_rows import expired_join_remarks
 from tondo.app.store.online import not_online
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.stored_review import stored_remarks
@@ -216,9 +217,10 @@ class Run:
         frame = frame_of(self.model.service, inputs.frames, inputs.plans)
         plan, lake = inputs.plans[self.model.service], self.platform.lake()
         folder = self.platform.home.training_sets / frame.record["id"]
-        snapshots = frame.record["snapshots"]
+        joined, snapshots = load_training_set(folder), frame.record["snapshots"]
         return [
-            *bad_value_remarks(plan, read_bad_values(folder), load_training_set(folder).rows),
+            *bad_value_remarks(plan, read_bad_values(folder), joined.rows),
+            *expired_join_remarks(self.platform, plan, joined.spine, joined.time_column, snapshots),
             *text_constant_remarks(plan.views, lake, snapshots),
             *stored_remarks((each.view for each in plan.views), lake, snapshots),
         ]

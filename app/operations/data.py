@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -388,6 +389,13 @@ def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
             what = f"the split {name}={period} is not a period"
             raise Usage(what, "Write for example train=..2013-10-01T00:00Z.")
         periods[name] = (_moment(start), _moment(end))
+    if both := sorted(periods.keys() & request.shares.keys()):
+        raise Usage(f"the split {both[0]!r} has both a period and a share", "Remove one of them.")
+    if not all(map(math.isfinite, request.shares.values())):
+        raise Usage("a share is not a number", "Use percentages, such as fit=80.")
+    if len(request.shares) > 1 and math.isclose(sum(request.shares.values()), 1):
+        percents = ", ".join(f"{name}={share * 100:g}" for name, share in request.shares.items())
+        raise Usage("the shares add up to 1, but they are percentages", f"Use {percents}.")
     thousandths = {name: round(percent * 10) for name, percent in request.shares.items()}
     return {**periods, **entity_splits(keys, thousandths)}
 

@@ -19,6 +19,7 @@ from tondo.app.control.view_versions import Defined
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.app.platform.cluster import Cluster, actor_names, connect
 from tondo.app.platform.compose import Platform
+from tondo.app.store.expired_rows import expired_view_remarks
 from tondo.app.store.old_data import old_data_remarks
 from tondo.app.streaming.processors import processors_here, running_actor
 from tondo.features.definitions import FeatureView
@@ -65,6 +66,7 @@ def bring_online(platform: Platform, ref: str, until: int | None, advance: Advan
     now = platform.clock.now()
     remarks = old_data_remarks(platform.library(), first, platform.lake(), cut, now)
     remarks = [*remarks, *done.get("remarks", ()), *stored_remarks([first], platform.lake())]
+    remarks += expired_view_remarks(platform, first, cut)
     return done | ({"kept": kept} if kept else {}) | ({"remarks": remarks} if remarks else {})
 
 

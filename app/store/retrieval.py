@@ -9,6 +9,7 @@ from typing import Any
 
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.platform.compose import Platform
+from tondo.app.store.expired_rows import expired_join_remarks
 from tondo.app.store.large_work import join_with
 from tondo.app.store.origins import Origin, record_origin
 from tondo.app.times import written
@@ -23,6 +24,7 @@ from tondo.features.offline.label_remarks import label_remarks
 from tondo.features.offline.labels import Label, with_label, write_labelled
 from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
 from tondo.features.offline.spine import spine_parts
+from tondo.features.offline.split_remarks import split_remarks
 from tondo.features.offline.splits import EntitySplit, Split, split_data
 from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.text_constants import text_constant_remarks
@@ -69,7 +71,8 @@ def join(
     with scratch_beside(out) as folder:
         spine, read = _spine(platform, plan, options, folder, advance, remarks)
         done = run(plan, spine, out, time_column=options.time_column, inclusive=options.inclusive)
-    snapshots = {**read, **done.snapshots}
+        snapshots = {**read, **done.snapshots}
+        of_result = list(_remarks_on(platform, plan, options, spine, out, snapshots))
     return {
         "out": done.out,
         "rows": done.rows,
@@ -80,7 +83,7 @@ def join(
         "remarks": [
             *remarks.texts(),
             *bad_value_remarks(plan, done.bad_values, done.rows),
-            *_remarks_on(platform, plan, options, out, snapshots),
+            *of_result,
         ],
     }
 
@@ -175,7 +178,10 @@ def create_set(
         )
     record_origin(Path(training_set.folder), _origin_of(options.label))
     snapshots = {**read, **training_set.snapshots}
-    of_result = _remarks_on(platform, plan, options, training_set.path, snapshots)
+    of_result = [
+        *_remarks_on(platform, plan, options, training_set.spine, training_set.path, snapshots),
+        *split_remarks(training_set, plan),
+    ]
     bad = bad_value_remarks(plan, read_bad_values(Path(training_set.folder)), training_set.rows)
     return {**set_data(training_set), "remarks": [*remarks.texts(), *bad, *of_result]}
 
@@ -184,6 +190,7 @@ def _remarks_on(
     platform: Platform,
     plan: ServicePlan,
     options: JoinOptions,
+    spine: Path,
     joined: Path,
     snapshots: Mapping[str, int],
 ) -> Iterator[str]:
@@ -197,6 +204,8 @@ def _remarks_on(
     yield from text_constant_remarks(plan.views, platform.lake(), snapshots)
     if options.label is not None:
         yield from label_remarks(options.label, joined, platform.lake(), snapshots)
+    labels = None if options.label is None else options.label.source
+    yield from expired_join_remarks(platform, plan, spine, options.time_column, snapshots, labels)
     labelled = plan if options.label is None else with_label(plan, options.label)
     yield from stored_remarks((each.view for each in labelled.views), platform.lake(), snapshots)
 

@@ -30,6 +30,7 @@ from tondo.features.offline.lake import (
     TableSpec,
     source_table,
 )
+from tondo.features.offline.load_review import rows_text
 from tondo.features.offline.loaded_files import (
     Skipped,
     files_to_skip,
@@ -194,6 +195,7 @@ class Intake:
                 *sum((*remarks, *(rows.remarks for rows in self.todo)), Remarks()).texts(),
                 *_kept(self.source, counts.get("unexpected", 0), broken),
                 *_conflicting(self.source, conflicting),
+                *_redelivery_remarks(self.source, counts.get("redelivered", 0)),
             ),
             conflicting=conflicting,
             broken_rules={} if self.source.keeps_unexpected else broken,
@@ -214,6 +216,16 @@ def _conflicting(source: Source, count: int) -> Iterator[str]:
             f"{rows} from the stored row with the same {', '.join(source.id_columns)}. The stored "
             f"rows still count, and the duplicates are in {dead_letter_name(source)}. To correct "
             f"rows, load their whole days: tondo features ingest {source.name} FILE --replace DAY"
+        )
+
+
+def _redelivery_remarks(source: Source, count: int) -> Iterator[str]:
+    """A remark on rows that differ from the stored ones only in when they became available."""
+    if count and source.available_at != APPENDED:
+        yield (
+            f"skipped {rows_text(count)} whose {', '.join(source.id_columns)} is stored with a "
+            f"different {source.available_at}. The stored time still counts. To correct it, load "
+            f"whole days: tondo features ingest {source.name} FILE --replace DAY"
         )
 
 
@@ -369,6 +381,7 @@ class Screen:
         if known is None:
             return valid
         new, differing = known.split(valid)
+        self.counts["redelivered"] = known.redelivered
         if differing.num_rows:
             self.counts["conflicting"] += differing.num_rows
             self._set_aside(differing, conflict_reason(self.source), file)

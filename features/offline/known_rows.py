@@ -39,12 +39,13 @@ class KnownRows:
     """Compares new rows with a source's table; created by ``known_rows``.
 
     ``count`` is the number of rows passed to ``split`` that the table already had. With ``again``,
-    such rows are added all the same, and not counted.
+    such rows are added all the same, and not counted. ``redelivered`` of them were stored with
+    another ``available_at``.
     """
 
     def __init__(self, table: _Table, again: bool = False) -> None:
         source = table.source
-        self.count = 0
+        self.count = self.redelivered = 0
         self._table, self._source, self._again = table, source, again
         self._times = _SeenRows(table, [source.event_time], halves=1)
         # A row from a file and one from the stream differ in when they became available. Without
@@ -81,7 +82,9 @@ class KnownRows:
         differs = np.zeros(rows.num_rows, dtype=bool)
         differs[rivals] = ~self._equal(self._contents, rows.take(pa.array(rivals)))
         # A file may tell that a streamed event was known earlier, so that copy is added.
-        is_known = (is_loaded & ~is_equal & ~differs) | (is_equal & (not self._again))
+        is_redelivered = is_loaded & ~is_equal & ~differs
+        is_known = is_redelivered | (is_equal & (not self._again))
+        self.redelivered += int(is_redelivered.sum())
         self.count += int(is_known.sum())
         dropped = is_known | differs
         if not dropped.any():

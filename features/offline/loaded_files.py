@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
 from tondo.features.offline.lake import CONTENT, MARK, OFFSET, PARTITION, Lake, TableInfo
+from tondo.features.offline.upkeep import EXPIRED
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
 
@@ -86,6 +87,8 @@ def marks_of_only(
     """The summary entries for a load after which a table has only the files with these digests."""
     others = sorted(one[_PREFIX] for one in file_digests(table.digests) - {*digests})
     marks = {_SUPERSEDED: " ".join(others) or "-", _FORMATS: _format_digest(format)}
+    if source.keep is not None or EXPIRED in table.summary:
+        marks[EXPIRED] = ""
     return marks | _unfilled_mark(table, {*undeclared_columns(table, source)})
 
 

@@ -154,6 +154,10 @@ class MemoryLake:
         summary = {} if latest is None else dict(table.summaries[latest])
         return TableInfo(table.spec, table.rows().num_rows, latest, table.digests(), summary)
 
+    def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
+        """The summary of a snapshot, or else of the latest."""
+        return self._table(name).summaries.get(snapshot or 0) or self.describe(name).summary
+
     def history(self, name: str) -> History:
         """The snapshots of the table that are still kept."""
         return self._table(name).history()

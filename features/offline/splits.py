@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -61,6 +62,11 @@ def entity_splits(
 
 def rows_of(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
     """The rows of a split, in their order; rows without a key or a time belong to none."""
+    return rows.filter(pa.array(is_in_split(rows, time_column, split)))
+
+
+def is_in_split(rows: pa.Table, time_column: str, split: Split) -> npt.NDArray[np.bool_]:
+    """Whether each row belongs to a split."""
     if isinstance(split, EntitySplit):
         keys = _hashable(rows.select(split.columns))
         has_key = np.ones(rows.num_rows, dtype=bool)
@@ -69,8 +75,8 @@ def rows_of(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
         if split.seed:
             seeds = np.full(rows.num_rows, split.seed, dtype=np.int64)
             keys = keys.append_column("__seed", pa.array(seeds))
-        place = bucket_of(keys, PARTS)
-        return rows.filter(pa.array(has_key & (place >= split.first) & (place < split.end)))
+        parts = bucket_of(keys, PARTS)
+        return has_key & (parts >= split.first) & (parts < split.end)
     times = rows.column(time_column).cast(pa.timestamp("us", tz="UTC"), safe=False).cast(pa.int64())
     start, end = split
     chosen = pa.array(np.ones(rows.num_rows, dtype=bool))
@@ -78,7 +84,7 @@ def rows_of(rows: pa.Table, time_column: str, split: Split) -> pa.Table:
         chosen = pc.and_(chosen, pc.greater_equal(times, start))
     if end is not None:
         chosen = pc.and_(chosen, pc.less(times, end))
-    return rows.filter(chosen)
+    return np.asarray(chosen.fill_null(False), dtype=np.bool_)
 
 
 def with_plain_keys(rows: pa.Table, splits: Iterable[Split]) -> pa.Table:

@@ -12,8 +12,10 @@ from typing import NamedTuple, Protocol
 from tondo.features.durations import DAY
 from tondo.features.errors import Conflict
 from tondo.features.offline.footprint import Footprint
-from tondo.features.offline.lake import Condition, Data, History, Lake, OnStep
+from tondo.features.offline.lake import MARK, Condition, Data, History, Lake, OnStep
 
+EXPIRED = f"{MARK}expired"
+"""The summary key for the event time (UTC µs) before which rows were deleted; empty if none."""
 _DAY_TAG = re.compile(r"\d{4}-\d\d-\d\d")
 
 
@@ -121,6 +123,10 @@ class KeptLake(Lake, Protocol):
         """
         ...
 
+    def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
+        """The summary of a snapshot; that of the latest for None or one that has expired."""
+        ...
+
     def versions(self) -> dict[str, str]:
         """For each table, a text that changes whenever its snapshots do."""
         ...
@@ -202,7 +208,10 @@ def keep(
     try:
         if old := rules.old_rows(now):
             report("old rows")
-            removed = lake.replace(name, old, []).removed
+            # A longer keep= does not bring back the rows that a shorter one deleted.
+            earlier = lake.describe(name).summary.get(EXPIRED)
+            cutoff = max(old[0].value, int(earlier)) if earlier else old[0].value
+            removed = lake.replace(name, old, [], summary={EXPIRED: str(cutoff)}).removed
         report("compact")
         compacted = lake.compact(name, report)
         verdict = judge(lake.history(name), rules.retention, needed, now)

@@ -446,6 +446,12 @@ class IcebergLake:
         digests = self._heads.stored(table).digests
         return TableInfo(spec, rows, latest.snapshot_id, digests, summary)
 
+    def summary(self, name: str, snapshot: int | None) -> Mapping[str, str]:
+        """The summary of a snapshot, or else of the latest."""
+        table = self._table(name)
+        state = table.snapshot_by_id(snapshot) or latest_of(table.metadata)
+        return {} if state is None else summary_of(state)
+
     def publisher(self, catalog: str, prefix: str) -> Publisher:
         """Publishes the tables in a catalog of the company."""
         return Publisher(self._heads, catalog, prefix)

@@ -1,0 +1,104 @@
+"""Remarks on features and labels that need rows which a source's ``keep=`` has deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+
+from tondo.app.platform.compose import Platform
+from tondo.app.times import written
+from tondo.features.algebra.view import micros
+from tondo.features.batch.join import spine_column
+from tondo.features.definitions import FeatureView
+from tondo.features.durations import DAY
+from tondo.features.offline.empty_features import listed
+from tondo.features.offline.load_review import rows_text
+from tondo.features.offline.spine import spine_parts
+from tondo.features.offline.upkeep import EXPIRED
+from tondo.features.plan import ServicePlan
+from tondo.features.sources import Source
+from tondo.features.windows import hop_of
+
+_NEVER = 1 << 62
+
+
+def expired_join_remarks(
+    platform: Platform,
+    plan: ServicePlan,
+    spine: Path,
+    time_column: str,
+    snapshots: Mapping[str, int],
+    labels: Source | None = None,
+) -> Iterator[str]:
+    """Remarks on the rows of a join whose windows or labels reach into deleted history."""
+
+    def remarks(source: Source, cutoff: int, complete_from: Mapping[str, int]) -> Iterator[str]:
+        counts = dict.fromkeys(complete_from, 0)
+        for part in spine_parts(spine, plan, time_column):
+            times = micros(spine_column(part, time_column, "time").drop_null())
+            for name, start in complete_from.items():
+                counts[name] += int((times < start).sum())
+        if names := [name for name, count in counts.items() if count]:
+            yield (
+                f"{_incomplete(source, cutoff, names)} in {rows_text(max(counts.values()))}. "
+                f"{_remedy(source, complete_from.values())}"
+            )
+
+    for view in {each.view.name: each.view for each in plan.views}.values():
+        if (cutoff := _cutoff(platform, view.source, snapshots.get(view.source.table))) is not None:
+            yield from remarks(view.source, cutoff, _complete_from(view, cutoff, plan.lag))
+    if labels and (cutoff := _cutoff(platform, labels, snapshots.get(labels.table))) is not None:
+        yield from remarks(labels, cutoff, {"the label": cutoff})
+
+
+def expired_view_remarks(platform: Platform, view: FeatureView, at: int) -> Iterator[str]:
+    """A remark if a view's values at a time (UTC µs) need deleted history."""
+    if (cutoff := _cutoff(platform, view.source, None)) is not None:
+        complete_from = _complete_from(view, cutoff)
+        if names := [name for name, start in complete_from.items() if at < start]:
+            remedy = _remedy(view.source, complete_from.values())
+            yield f"{_incomplete(view.source, cutoff, names)}. {remedy}"
+
+
+def _cutoff(platform: Platform, source: Source, snapshot: int | None) -> int | None:
+    """The event time before which rows had been deleted from a snapshot, by default the latest."""
+    lake = platform.lake()
+    if source.at is not None or snapshot == 0 or source.table not in lake.tables():
+        return None
+    if (mark := lake.summary(source.table, snapshot).get(EXPIRED)) is not None:
+        return int(mark) if mark else None
+    if source.keep is None:
+        return None
+    cutoff = None
+    # Earlier releases left no mark. Their deletions are the replacements that loaded no file.
+    for commit in lake.history(source.table).snapshots:
+        if commit.kind == "replace" and not commit.digest:
+            cutoff = (commit.at - source.keep) // DAY * DAY
+        if commit.id == snapshot:
+            break
+    return cutoff
+
+
+def _complete_from(view: FeatureView, cutoff: int, lag: int = 0) -> dict[str, int]:
+    """For each aggregation, the first query time at which it reads no event before the cutoff."""
+    starts = {}
+    for name, aggregation in view.aggregations.items():
+        start = _NEVER  # possible once keep= has been removed from the source
+        if (window := aggregation.window) is not None:
+            hop = hop_of(window, view.hop)
+            start = -(-cutoff // hop) * hop + window + lag
+        starts[f"{view.name}:{name}"] = start
+    return starts
+
+
+def _incomplete(source: Source, cutoff: int, names: list[str]) -> str:
+    return (
+        f"keep= has deleted the rows of {source.table} before {written(cutoff)}, "
+        f"so {listed(names)} incomplete"
+    )
+
+
+def _remedy(source: Source, starts: Iterable[int]) -> str:
+    if (start := max(starts)) < _NEVER:
+        return f"Values are complete for times from {written(start)} on."
+    return f"To restore the history, run: tondo features ingest {source.name} FILE --replace all"

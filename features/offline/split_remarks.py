@@ -1,0 +1,48 @@
+"""Remarks on the splits of a training set that are empty, overlap, or leave out rows."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import combinations
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.features.offline.load_review import rows_text
+from tondo.features.offline.splits import PARTS, EntitySplit, is_in_split
+from tondo.features.offline.training_set import TrainingSet
+from tondo.features.plan import ServicePlan
+
+
+def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]:
+    """Says where the splits do not divide the set's rows among them."""
+    splits, time_column = training_set.splits, training_set.time_column
+    if not (splits and training_set.rows):
+        return
+    by_entity = [split for split in splits.values() if isinstance(split, EntitySplit)]
+    keys = list(dict.fromkeys(name for split in by_entity for name in split.columns))
+    sizes, overlaps, unassigned = Counter[str](), Counter[tuple[str, str]](), 0
+    with pq.ParquetFile(training_set.path, pre_buffer=False) as file:
+        for batch in file.iter_batches(columns=[*dict.fromkeys([time_column, *keys])]):
+            rows = pa.Table.from_batches([batch])
+            masks = {name: is_in_split(rows, time_column, split) for name, split in splits.items()}
+            sizes.update({name: int(mask.sum()) for name, mask in masks.items()})
+            for first, second in combinations(masks, 2):
+                overlaps[first, second] += int((masks[first] & masks[second]).sum())
+            unassigned += int((~np.any(list(masks.values()), axis=0)).sum())
+    yield from (f"The split {name!r} has no rows." for name in splits if not sizes[name])
+    for (first, second), count in overlaps.items():
+        if count:
+            yield f"The splits {first!r} and {second!r} have {rows_text(count)} in common."
+    if unassigned:
+        remark = f"The splits leave out {unassigned:,} of {rows_text(training_set.rows)}."
+        if 0 < (parts := sum(split.end - split.first for split in by_entity)) < PARTS:
+            remark += f" Shares are percentages, and these add up to {parts / PARTS:.1%}."
+        yield remark
+    if partial := [view.key_columns for view in plan.views if set(view.key_columns) < set(keys)]:
+        yield (
+            f"The shares divide combinations of {', '.join(keys)}, so the same "
+            f"{', '.join(partial[0])} can be in several splits."
+        )
