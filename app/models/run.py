@@ -28,6 +28,7 @@ from tondo.app.models import results, run_folder
 from tondo.app.models.apart_steps import ApartSteps
 from tondo.app.models.cluster_fit import check_fit, nodes_of
 from tondo.app.models.compute_usage import USAGE_FILE, Usage, metered
+from tondo.app.models.constant_remarks import model_constant_remarks
 from tondo.app.models.costs import run_costs
 from tondo.app.models.request import RunRequest
 from tondo.app.models.rows import RowSource
@@ -45,7 +46,6 @@ from tondo.app.store.expired_rows import expired_join_remarks
 from tondo.app.store.online import not_online
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.stored_review import stored_remarks
-from tondo.features.offline.text_constants import text_constant_remarks
 from tondo.features.offline.training_set import load_training_set, read_bad_values
 from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
@@ -221,7 +221,7 @@ class Run:
         return [
             *bad_value_remarks(plan, read_bad_values(folder), joined.rows),
             *expired_join_remarks(self.platform, plan, joined.spine, joined.time_column, snapshots),
-            *text_constant_remarks(plan.views, lake, snapshots),
+            *model_constant_remarks(self.model, plan, lake, folder),
             *stored_remarks((each.view for each in plan.views), lake, snapshots),
         ]
 

@@ -28,6 +28,7 @@ from tondo.features.offline.join import read_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.staged_join import Runner
 from tondo.features.offline.stored_review import stored_remarks
+from tondo.features.offline.text_constants import view_constant_remarks
 from tondo.features.online import Served
 from tondo.features.online.cell_errors import CellErrors
 from tondo.features.online.materialize import events_of_entity, view_id
@@ -67,6 +68,7 @@ def bring_online(platform: Platform, ref: str, until: int | None, advance: Advan
     remarks = old_data_remarks(platform.library(), first, platform.lake(), cut, now)
     remarks = [*remarks, *done.get("remarks", ()), *stored_remarks([first], platform.lake())]
     remarks += expired_view_remarks(platform, first, cut)
+    remarks += view_constant_remarks(first, platform.lake())
     return done | ({"kept": kept} if kept else {}) | ({"remarks": remarks} if remarks else {})
 
 

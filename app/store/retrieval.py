@@ -27,7 +27,7 @@ from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.split_remarks import split_remarks
 from tondo.features.offline.splits import EntitySplit, Split, split_data
 from tondo.features.offline.stored_review import stored_remarks
-from tondo.features.offline.text_constants import text_constant_remarks
+from tondo.features.offline.text_constants import join_constant_remarks
 from tondo.features.offline.training_set import (
     TrainingSet,
     build_training_set,
@@ -201,7 +201,7 @@ def _remarks_on(
             "every time, even before it existed. Add a view of events, or pass the rows to join."
         )
     yield from empty_feature_remarks(plan, joined)
-    yield from text_constant_remarks(plan.views, platform.lake(), snapshots)
+    yield from join_constant_remarks(plan, joined, platform.lake(), snapshots)
     if options.label is not None:
         yield from label_remarks(options.label, joined, platform.lake(), snapshots)
     labels = None if options.label is None else options.label.source

@@ -1,92 +1,186 @@
-"""Finds text constants that match no stored value because of case, spaces or a typing error."""
+"""Remarks on conditions whose constant, a text or an integer code, matches no row of the data."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
-from difflib import get_close_matches
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from tondo.features.errors import NotFound, Unavailable
-from tondo.features.joined import join_plan
-from tondo.features.language.expressions import Call, Col, Expr, Lit
+from tondo.features.definitions import Feature, FeatureView, Source
+from tondo.features.frozen import structure
+from tondo.features.joined import join_plan, joined_column
+from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
+from tondo.features.offline.constant_search import ConstantSearch, run_searches
+from tondo.features.offline.empty_features import _batches
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Lake
-from tondo.features.plan import ViewPlan
+from tondo.features.offline.value_origins import ColumnReader, NameScope, ValueOrigin
+from tondo.features.plan import ServicePlan, ViewPlan
 
-_SAMPLE_ROWS = 1_000_000
-"""The search ends after so many rows without a similar value, so that joins stay fast."""
-_MOST_CATEGORIES = 1_000
-_LEAST_SIMILARITY = 0.85
-"""One wrong letter in seven, or one missing letter in four."""
+_LEAST_ROWS = 100
+"""In fewer rows, a value may just not have occurred yet."""
+_SHORT_LIST = 5
+"""A longer list, such as one of countries, is expected to have values that the data lacks."""
+_GUARDS = ("", 0, -1)
+"""Constants that conditions test for just in case."""
+_VERBS = {
+    "eq": "compares {} with",
+    "contains": "tests whether {} contains",
+    "starts_with": "tests whether {} starts with",
+    "ends_with": "tests whether {} ends with",
+}
 
 
 def text_constant_remarks(
     views: Iterable[ViewPlan], lake: Lake, snapshots: Mapping[str, int]
-) -> Iterator[str]:
-    """A remark for each constant that a column only has in another spelling."""
-    for view in views:
-        source = view.view.source
-        if joined := join_plan(source, view.source_columns):
-            yield from text_constant_remarks(joined.views, lake, snapshots)
-        readers: dict[str, dict[str, str]] = {}
-        for name, aggregation in view.aggregations.items():
-            for expr in aggregation.expressions():
-                for column, text in _comparisons(expr):
-                    readers.setdefault(column, {}).setdefault(text, f"{view.role}:{name}")
-        for column, features in readers.items():
-            if column not in source.given_columns or source.table not in snapshots:
-                continue
-            with suppress(NotFound, Unavailable):  # a table outside may have changed meanwhile
-                pieces = events_of(source, lake).pieces(snapshots[source.table], [column])
-                for text, stored in _other_spellings(pieces, column, features).items():
-                    yield (
-                        f"{features[text]} compares {column} with {text!r}, which no row of "
-                        f"{source.table} has, but some have {stored!r}. Spelling, case and spaces "
-                        "must match exactly."
-                    )
+) -> list[str]:
+    """The remarks on the planned features of some views."""
+    check = ConstantCheck(lake, snapshots)
+    check.add_views(views)
+    return check.remarks()
 
 
-def _comparisons(expr: Expr) -> Iterator[tuple[str, str]]:
-    """The columns that are tested for equality with a text, each with that text."""
-    if not isinstance(expr, Call):
-        return
-    if expr.op in ("eq", "ne", "is_in"):
-        texts = [a.value for a in expr.args if isinstance(a, Lit) and isinstance(a.value, str)]
-        yield from ((a.name, text) for a in expr.args if isinstance(a, Col) for text in texts)
-    for arg in expr.args:
-        yield from _comparisons(arg)
+def view_constant_remarks(view: FeatureView, lake: Lake) -> list[str]:
+    """The remarks on all features of a view, for the latest rows."""
+    plan = ViewPlan.of(view.name, view, view.entity.keys, tuple(view.features))
+    return text_constant_remarks([plan], lake, {})
 
 
-def _other_spellings(
-    pieces: Iterable[pa.Table], column: str, texts: Iterable[str]
-) -> dict[str, str]:
-    """A similar stored value for each of the texts that is not stored itself."""
-    missing, similar, rows = set(texts), dict[str, str](), 0
-    for piece in pieces:
-        values = piece.column(column).unique().drop_null().cast(pa.string())
-        missing = {text for text in missing if pc.index(values, text).as_py() < 0}
-        normalized = _normalize(values)
-        for text in sorted(missing - similar.keys()):
-            index = pc.index(normalized, _normalize(pa.array([text]))[0]).as_py()
-            if index >= 0:
-                similar[text] = values[index].as_py()
-            elif len(values) <= _MOST_CATEGORIES and (word := _similar_word(text, values)):
-                similar[text] = word
-        rows += piece.num_rows
-        if not missing or (rows >= _SAMPLE_ROWS and missing.isdisjoint(similar)):
-            break
-    return {text: stored for text, stored in similar.items() if text in missing}
+def join_constant_remarks(
+    plan: ServicePlan, joined: Path, lake: Lake, snapshots: Mapping[str, int]
+) -> list[str]:
+    """The remarks on the views and request views of a join whose result is in ``joined``."""
+    check = ConstantCheck(lake, snapshots)
+    check.add_plan(plan, joined)
+    return check.remarks()
 
 
-def _similar_word(text: str, values: pa.Array) -> str | None:
-    """A value of which the text may be a misspelling. Codes with other digits are not."""
-    digits = [*filter(str.isdigit, text)]
-    words = [each for each in values.to_pylist() if [*filter(str.isdigit, each)] == digits]
-    return next(iter(get_close_matches(text, words, n=1, cutoff=_LEAST_SIMILARITY)), None)
+@dataclass(frozen=True, slots=True)
+class _Condition:
+    """A condition on the columns or features in ``subject``, and the features that have it."""
+
+    subject: str
+    constants: tuple[Any, ...]
+    search: ConstantSearch
+    features: list[str]
 
 
-def _normalize(texts: pa.Array) -> pa.Array:
-    return pc.replace_substring(pc.utf8_lower(pc.utf8_trim_whitespace(texts)), " ", "")
+class ConstantCheck:
+    """Collects conditions, and checks them against the ``snapshots`` by table, or the latest."""
+
+    def __init__(self, lake: Lake, snapshots: Mapping[str, int]) -> None:
+        self._lake, self._snapshots = lake, snapshots
+        self._tables: dict[Source, ColumnReader] = {}
+        self._conditions: dict[Any, _Condition] = {}
+
+    def add(self, name: str, feature: Feature, scope: NameScope) -> list[ValueOrigin]:
+        """Adds the conditions in a feature or other expression; returns its value's origins."""
+        for expr in (feature,) if isinstance(feature, Expr) else feature.expressions():
+            for op, subject, constants in _tests(expr):
+                origins = scope.origins(subject)
+                if not origins or not (isinstance(constants[0], str) or _are_codes(origins)):
+                    continue
+                key = (op, constants, *((structure(each.expr), each.table) for each in origins))
+                search = ConstantSearch(op, origins, dict.fromkeys(constants))
+                condition = _Condition(_describe(subject), constants, search, [])
+                self._conditions.setdefault(key, condition).features.append(name)
+        return scope.origins(feature)
+
+    def add_views(self, views: Iterable[ViewPlan]) -> dict[str, list[ValueOrigin]]:
+        """Adds views; returns the origins of each ``@view:feature`` and ``view__feature``."""
+        outputs: dict[str, list[ValueOrigin]] = {}
+        for view in views:
+            source = view.view.source
+            joined = join_plan(source, view.source_columns)
+            table = ColumnReader(source.table, source.columns, partial(self._read, source))
+            table = self._tables.setdefault(source, table)
+            scope = NameScope(table, self.add_views(joined.views if joined else ()))
+            features = [*view.aggregations.items(), *view.derived]
+            outputs |= self._add_features(view.role, features, scope)
+        return outputs
+
+    def add_plan(self, plan: ServicePlan, joined: Path) -> NameScope:
+        """Adds a plan whose request fields are in the file ``joined``; returns its outputs."""
+        outputs = self.add_views(plan.views)
+        fields = ColumnReader("the spine", plan.request_columns, partial(_batches, joined))
+        for request in plan.requests:
+            scope = NameScope(fields, dict(outputs))
+            outputs |= self._add_features(request.view.name, request.derived, scope)
+        return NameScope(features=outputs)
+
+    def remarks(self) -> list[str]:
+        """Reads the data, and returns the remarks on all conditions."""
+        conditions = self._conditions.values()
+        run_searches([condition.search for condition in conditions])
+        return [remark for condition in conditions for remark in _remarks(condition)]
+
+    def _add_features(
+        self, view: str, features: Iterable[tuple[str, Feature]], scope: NameScope
+    ) -> dict[str, list[ValueOrigin]]:
+        outputs = {}
+        for name, feature in features:
+            origins = scope.features[f"@{name}"] = self.add(f"{view}:{name}", feature, scope)
+            outputs[f"@{view}:{name}"] = outputs[joined_column(view, name)] = origins
+        return outputs
+
+    def _read(self, source: Source, columns: list[str]) -> Iterable[pa.Table]:
+        table, snapshot = events_of(source, self._lake), self._snapshots.get(source.table)
+        return table.pieces(table.latest() if snapshot is None else snapshot, columns)
+
+
+def _tests(expr: Expr) -> Iterator[tuple[str, Expr, tuple[Any, ...]]]:
+    """Each test of a value against constants: the operation, the value and the constants."""
+    for call in (node for node in walk(expr) if isinstance(node, Call)):
+        subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
+        op = "eq" if call.op in ("ne", "is_in") else call.op
+        if op in _VERBS and len(subjects) == 1:
+            values = [a.value for a in call.args if type(a) is Lit and a.dtype in ("str", "int")]
+            constants = dict.fromkeys(c for c in (*values, *call.params) if c not in _GUARDS)
+            if constants:
+                yield op, subjects[0], tuple(constants)
+
+
+def _are_codes(origins: Iterable[ValueOrigin]) -> bool:
+    """Whether the values are stored integers, and not results of arithmetic."""
+    return all(
+        each.table and isinstance(each.expr, Col) and each.table.dtypes[each.expr.name] == "int"
+        for each in origins
+    )
+
+
+def _describe(value: Expr) -> str:
+    if isinstance(value, Call) and len(value.args) == 1:
+        return f"{_describe(value.args[0])}.{value.op}({', '.join(map(str, value.params))})"
+    names = " and ".join(name.removeprefix("@") for name in value.names()) or "constants"
+    return f"a value from {names}" if isinstance(value, Call) else names
+
+
+def _remarks(condition: _Condition) -> Iterator[str]:
+    search = condition.search
+    first, *others = dict.fromkeys(condition.features)
+    test = f"{first} {_VERBS[search.op].format(condition.subject)}"
+    also = f" The same condition is in {_list(others)}." if others else ""
+    tables = " or ".join(dict.fromkeys(each.table.name for each in search.origins if each.table))
+    rows = f"none of the first {search.rows:,} rows" if search.is_partial else "no row"
+    outcome = f"which matches {rows} of {tables}" if tables else "which no row can match"
+    for constant, similar in search.missing.items():
+        if similar is not None:
+            yield (
+                f"{test} {constant!r}, {outcome}, but some have {similar!r:.80}. Spelling, case "
+                f"and spaces must match exactly.{also}"
+            )
+    absent = [repr(constant) for constant, similar in search.missing.items() if similar is None]
+    is_unexpected = len(condition.constants) <= max(_SHORT_LIST, len(search.missing))
+    has_evidence = search.examples and (search.rows >= _LEAST_ROWS or not tables)
+    if absent and is_unexpected and has_evidence:
+        examples = ", ".join(f"{value!r:.40}" for value in search.examples)
+        yield f"{test} {_list(absent)}, {outcome}. Its values include {examples}.{also}"
+
+
+def _list(names: list[str]) -> str:
+    more = len(names) - _SHORT_LIST
+    return ", ".join(names[:_SHORT_LIST]) + (f" and {more:,} more" if more > 0 else "")

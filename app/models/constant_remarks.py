@@ -1,0 +1,53 @@
+"""Remarks on the conditions of a model whose constants match no row."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
+
+import pyarrow as pa
+
+from tondo.features.dtypes import from_arrow
+from tondo.features.errors import TondoError
+from tondo.features.language.expressions import Call
+from tondo.features.offline.lake import Lake
+from tondo.features.offline.text_constants import ConstantCheck
+from tondo.features.offline.training_set import load_training_set
+from tondo.features.offline.value_origins import ColumnReader, NameScope
+from tondo.features.plan import ServicePlan
+from tondo.training.canvas import CanvasModel
+from tondo.training.spine import spine_table
+
+
+def model_constant_remarks(
+    model: CanvasModel, plan: ServicePlan, lake: Lake, folder: Path
+) -> list[str]:
+    """The remarks on its features, columns, labels and row filter; ``folder`` has its rows."""
+    training_set = load_training_set(folder)
+    check = ConstantCheck(lake, training_set.snapshots)
+    outputs = check.add_plan(plan, training_set.path)
+    for name, expr in (model.columns or {}).items():
+        check.add(f"The column {name}", expr, outputs)
+    with suppress(TondoError):  # an external table may have changed since it was read
+        _add_spine(check, model, lake)
+    return check.remarks()
+
+
+def _add_spine(check: ConstantCheck, model: CanvasModel, lake: Lake) -> None:
+    labels = {f"The label {name}".rstrip(): expr for name, expr in model.spine.labels().items()}
+    parts = {**labels, "The spine's where=": model.spine.where}
+    calls = {name: expr for name, expr in parts.items() if isinstance(expr, Call)}
+    names = sorted({name for call in calls.values() for name in call.names()})
+    if not names:
+        return
+    table = spine_table(model, lake)
+
+    def read(columns: list[str]) -> Iterable[pa.Table]:
+        return table.pieces(table.latest(), columns)
+
+    schema = next(iter(read(names)), pa.table({})).schema
+    dtypes = {column.name: from_arrow(column.type) for column in schema}
+    scope = NameScope(ColumnReader(model.spine.place, dtypes, read))
+    for name, call in calls.items():
+        check.add(name, call, scope)

@@ -1,0 +1,107 @@
+"""Searches tables for the constants of conditions, and stops reading once all are found."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.dtypes import DType, to_arrow
+from tondo.features.errors import TondoError
+from tondo.features.frozen import structure
+from tondo.features.language.compile_columns import compile_columns
+from tondo.features.language.expressions import Expr
+from tondo.features.offline.spelling import MATCHERS, similar_value
+from tondo.features.offline.value_origins import ColumnReader, ValueOrigin
+
+_SAMPLE_ROWS = 1_000_000
+"""The search ends after so many rows without a similar value, so that joins stay fast."""
+_BATCH_ROWS = 65_536
+_EXAMPLES = 5
+
+
+@dataclass(slots=True, eq=False)
+class ConstantSearch:
+    """The search for the constants of one condition among the values that it tests.
+
+    ``missing`` has the constants that match nothing so far, each with a similar value if there is
+    one. ``is_partial`` means that the search ended after ``rows`` rows, with more to come.
+    """
+
+    op: str
+    origins: Sequence[ValueOrigin]
+    missing: dict[Any, str | None]
+    examples: list[Any] = field(default_factory=list)
+    rows: int = 0
+    is_partial: bool = False
+
+    def add(self, values: pa.Array) -> None:
+        """Looks for the missing constants among some distinct values."""
+        examples = dict.fromkeys([*self.examples, *values[:_EXAMPLES].to_pylist()])
+        self.examples = [*examples][:_EXAMPLES]
+        for constant, similar in [*self.missing.items()]:
+            if MATCHERS[self.op](values, constant).true_count:
+                del self.missing[constant]
+            elif similar is None and isinstance(constant, str):
+                self.missing[constant] = similar_value(self.op, constant, values)
+
+
+def run_searches(searches: Sequence[ConstantSearch]) -> None:
+    """Runs the searches, with at most one pass over the tested columns of each table."""
+    by_table: dict[ColumnReader, dict[ConstantSearch, list[Expr]]] = {}
+    for search in searches:
+        for origin in search.origins:
+            if origin.table is None:
+                search.add(_distinct_values(origin.expr, {}, pa.table({"row": [0]})))
+            else:
+                by_table.setdefault(origin.table, {}).setdefault(search, []).append(origin.expr)
+    for table, expressions in by_table.items():
+        try:
+            _search_table(table, expressions)
+        except (TondoError, pa.ArrowInvalid):  # an external table may have changed since the join
+            for search in expressions:
+                search.missing.clear()
+
+
+def _search_table(table: ColumnReader, expressions: Mapping[ConstantSearch, list[Expr]]) -> None:
+    pending = [search for search in expressions if search.missing]
+    columns = {name for search in pending for expr in expressions[search] for name in expr.names()}
+    seen: dict[ConstantSearch, pa.Array] = {}
+    rows = 0
+    for batch in _batches(table, sorted(columns)) if pending else ():
+        values: dict[Any, pa.Array] = {}
+        for search in pending:
+            if rows >= _SAMPLE_ROWS and not any(search.missing.values()):
+                search.is_partial = True
+                continue
+            search.rows += batch.num_rows
+            for expr in expressions[search]:
+                if (key := structure(expr)) not in values:
+                    values[key] = _distinct_values(expr, table.dtypes, batch)
+                # Most batches repeat the categories of the one before.
+                known = seen.get(search, values[key][:0])
+                search.add(values[key].filter(pc.invert(pc.is_in(values[key], known))))
+                seen[search] = values[key]
+        rows += batch.num_rows
+        pending = [search for search in pending if search.missing and not search.is_partial]
+        if not pending:
+            return
+
+
+def _batches(table: ColumnReader, columns: list[str]) -> Iterator[pa.Table]:
+    schema = pa.schema({name: to_arrow(table.dtypes[name]) for name in columns})
+    for piece in table.read(columns):
+        for start in range(0, piece.num_rows, _BATCH_ROWS):
+            yield pa.table(piece.slice(start, _BATCH_ROWS).select(columns)).cast(schema)
+
+
+def _distinct_values(expr: Expr, dtypes: Mapping[str, DType], rows: pa.Table) -> pa.Array:
+    names = expr.names()
+    if len(names) == 1 and "<" not in dtypes[names[0]]:
+        rows = pa.table({names[0]: rows[names[0]].unique()})
+    columns = {name: rows[name].combine_chunks() for name in names}
+    result = compile_columns(expr, dtypes)(columns, pa.nulls(rows.num_rows, to_arrow("time")))
+    return result.values.unique().drop_null()

@@ -1,0 +1,56 @@
+"""Finds the value of which a text is probably a misspelling."""
+
+from __future__ import annotations
+
+import re
+from difflib import SequenceMatcher
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+MATCHERS = {
+    "eq": pc.equal,
+    "contains": pc.match_substring,
+    "starts_with": pc.starts_with,
+    "ends_with": pc.ends_with,
+}
+"""Arrow's function for each way to compare values with a constant."""
+_MOST_CATEGORIES = 1_000
+_LEAST_SIMILARITY = 0.85
+"""One wrong letter in seven, or one missing letter in four."""
+
+
+def similar_value(op: str, text: str, values: pa.Array) -> str | None:
+    """One of the distinct values that would match but for case, separators or a typing error."""
+    normalized, word = _normalize(values), _normalize(pa.array([text]))[0].as_py()
+    if not word:
+        return None
+    index = pc.index(MATCHERS[op](normalized, word), True).as_py()
+    if index >= 0:
+        return str(values[index].as_py())
+    if len(values) > _MOST_CATEGORIES:
+        return None
+    for value, whole in zip(values.to_pylist(), normalized.to_pylist(), strict=True):
+        words = [] if op == "eq" else re.findall(r"[^\W_]+", value.lower()[:200])
+        if any(_is_misspelling(word, part) for part in (whole, *words)):
+            return str(value)
+    return None
+
+
+def _is_misspelling(text: str, word: str) -> bool:
+    if text == word or abs(len(text) - len(word)) > max(2, len(text) // 3):
+        return False
+    if re.sub(r"\D", "", text) != re.sub(r"\D", "", word):
+        return False  # codes with other digits are other codes
+    has_same_letters = sorted(text) == sorted(word) or _consonants(text) == _consonants(word)
+    if has_same_letters and min(len(text), len(word)) >= 4 and text[0] == word[0]:
+        return True
+    return SequenceMatcher(None, word, text).ratio() >= _LEAST_SIMILARITY
+
+
+def _consonants(word: str) -> str:
+    return re.sub("[aeiouy]", "", word)
+
+
+def _normalize(texts: pa.Array) -> pa.Array:
+    return pc.replace_substring_regex(pc.utf8_lower(texts), r"[\s\pZ_-]", "")

@@ -1,0 +1,77 @@
+"""Traces a value back through features and joined columns to the tables that it comes from."""
+
+from __future__ import annotations
+
+import itertools
+import math
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+
+import pyarrow as pa
+
+from tondo.features.aggregations import Aggregation
+from tondo.features.dtypes import DType
+from tondo.features.language.expressions import Call, Expr, Lit
+
+_PICKS = ("first", "last", "min", "max")
+"""The aggregations whose result is the value of one event."""
+_MOST_ORIGINS = 100
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ColumnReader:
+    """A table with its name for messages; ``read`` returns some of its columns in pieces."""
+
+    name: str
+    dtypes: Mapping[str, DType]
+    read: Callable[[list[str]], Iterable[pa.Table | pa.RecordBatch]]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class ValueOrigin:
+    """An expression over the columns of a table, or a constant if there is no table."""
+
+    expr: Expr
+    table: ColumnReader | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class NameScope:
+    """What expressions can read: a table's columns, and features named as in ``Expr.names``."""
+
+    table: ColumnReader | None = None
+    features: dict[str, list[ValueOrigin]] = field(default_factory=dict)
+
+    def origins(self, value: Expr | Aggregation) -> list[ValueOrigin]:
+        """Everything that a value can be taken from; empty if any of it is unknown."""
+        if isinstance(value, Aggregation):
+            is_pick = value.kind in _PICKS and value.k is None and value.group is None
+            return self.origins(value.of) if is_pick and value.of is not None else []
+        if isinstance(value, Lit):
+            return [ValueOrigin(value)]
+        if isinstance(value, Call):
+            return self._origins_of_call(value)
+        name = next(iter(value.names()), "")
+        if self.table is not None and name in self.table.dtypes:
+            return [ValueOrigin(value, self.table)]
+        return self.features.get(name, [])
+
+    def _origins_of_call(self, call: Call) -> list[ValueOrigin]:
+        args = [self.origins(arg) for arg in (call.args[1:] if call.op == "if" else call.args)]
+        if not 0 < math.prod(map(len, args)) <= _MOST_ORIGINS:
+            return []
+        if call.op in ("if", "fill_null"):
+            return [origin for arg in args for origin in arg if not _is_null(origin.expr)]
+        is_one_row = self.table is not None and {*call.names()} <= {*self.table.dtypes}
+        origins = []
+        for choice in itertools.product(*args):
+            tables = [origin.table for origin in choice if origin.table]
+            if len(tables) > 1 and not is_one_row:
+                return []
+            expr = Call(call.op, tuple(origin.expr for origin in choice), call.params)
+            origins.append(ValueOrigin(expr, next(iter(tables), None)))
+        return origins
+
+
+def _is_null(expr: Expr) -> bool:
+    return isinstance(expr, Lit) and expr.value is None
