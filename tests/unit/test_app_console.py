@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Iterator
 from html.parser import HTMLParser
 from pathlib import Path
@@ -20,8 +22,11 @@ from tondo.app.control.progress import CANARY, INCONCLUSIVE, Candidate, Progress
 from tondo.app.control.resources import make
 from tondo.app.control.runs import FAILED, record, run_status
 from tondo.app.lifecycle.audit import changes
+from tondo.app.monitoring.acting import keep_result
+from tondo.app.monitoring.drift import DriftResult
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.features.testing import ManualClock
+from tondo.serving.monitoring import DriftReport, FeatureDrift
 from tondo.training.gallery import Metric, ModelVersion
 
 HOSTILE = "<img src=x onerror=alert(1)>\"'{{7*7}}"
@@ -275,3 +280,22 @@ def test_the_command_opens_a_session_once(
         assert httpx.get(first, trust_env=False).status_code == 401
         clock.advance(61_000_000)
         assert httpx.get(second, trust_env=False).status_code == 401
+
+
+def test_drift_shows_expected_new_values_and_columns_without_psi(
+    browser: TestClient, platform: Platform
+) -> None:
+    """A column without values has no PSI, in its cells or in its tooltip."""
+    columns = (
+        FeatureDrift("city", 0.02, 0.1, 0.0, 0.0, 0.1, 500, outside=0.31, outside_expected=0.27),
+        FeatureDrift("blank", 0.0, math.inf, 1.0, 0.0, 0.1, 500),
+    )
+    span, report = (0, platform.clock.now()), DriftReport(columns, ())
+    keep_result(platform, DriftResult("watch", "shop.fraud", 1, span, 500, report))
+    sign_in(browser, platform, "operator")
+    rows = re.findall("<tr>.*?</tr>", browser.get(f"{HOME}/drift/watch").text, re.DOTALL)
+    header, *cells = (re.findall('class="number">(.*?)</t', row) for row in rows)
+    city, blank = (dict(zip(header, each, strict=True)) for each in cells)
+    assert (city["PSI"], city["new"][:2], city["expected"][:2]) == ("0.020", "31", "27")
+    assert blank["PSI"] == blank["limit"] == blank["expected"] == "\N{EN DASH}"
+    assert "PSI" not in rows[2]

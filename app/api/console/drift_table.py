@@ -36,8 +36,14 @@ def drift_table(results: Sequence[Data], segment: str) -> Data:
         {
             **each,
             "strength": _strength(each),
+            "hasPsi": _has_psi(each),
             "course": [
-                {"until": result["until"], "strength": _strength(found), **(found or {})}
+                {
+                    "until": result["until"],
+                    "strength": _strength(found),
+                    "hasPsi": _has_psi(found),
+                    **(found or {}),
+                }
                 for number, result in enumerate(shown)
                 for found in [earlier.get((each["column"], number))]
             ],
@@ -51,6 +57,11 @@ def drift_table(results: Sequence[Data], segment: str) -> Data:
         "segments": sorted({each["segment"] for each in latest["columns"]}),
         "segment": segment,
     }
+
+
+def _has_psi(column: Data | None) -> bool:
+    """The threshold of a column without values is infinite, which JSON stores as null."""
+    return column is not None and column["psiThreshold"] not in (None, float("inf"))
 
 
 def _strength(column: Data | None) -> float | None:
