@@ -8,6 +8,7 @@ from functools import cached_property
 
 from tondo.app.control.dependents import needs_of
 from tondo.app.control.resources import Resource
+from tondo.app.control.source_changes import reinterpretations
 from tondo.features.definitions import Entity, FeatureView, Source
 from tondo.features.durations import duration
 from tondo.features.expecting import Expect
@@ -72,9 +73,14 @@ class Consequences:
         return (*effects, *self._learned(before, resource))
 
     def _stored_rows(self, old: object, new: object) -> Iterator[str]:
-        """Rows are converted and checked when they are loaded, so later options miss them."""
-        if not isinstance(old, Source) or not isinstance(new, Source) or new.at is not None:
+        """What a change of a source means for the rows that it already has."""
+        if not isinstance(old, Source) or not isinstance(new, Source):
             return
+        if old.at is not None or self.sizes.get(old.table, TableSize(0)).rows:
+            yield from reinterpretations(old, new)
+        if new.at is not None:
+            return
+        # Rows are converted and checked when they are loaded, so later options miss them.
         before, after = _load_options(old), _load_options(new)
         changed = ", ".join(f"{name}=" for name in after if before[name] != after[name])
         size = self.sizes.get(new.table)

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests.conftest import Tondo
+from tondo.app.control.consequences import TableSize
+from tondo.app.control.plan import plan
+from tondo.app.control.resources import Stored, of_definition
+from tondo.features import Source, days
 
 DEFINITIONS = """
 from datetime import datetime
@@ -40,3 +46,35 @@ def test_the_command_reloads_the_rows(
     assert tondo("features", "ingest", *(rows if w == "FILES" else w for w in command)).code == 0
     tondo("features", "join", "--spine", spine, "--features", "v:x", "--out", out)
     assert out.read_text().splitlines()[1].rpartition(",")[2] == total
+
+
+def notes(old: dict[str, Any], new: dict[str, Any], rows: int = 5) -> str:
+    """The consequences of changing the options of a source with so many rows."""
+    schema = {"id": str, "at": datetime, "seen": datetime, "gone": bool}
+    common = {"table": "lake.s", "event_time": "at", "schema": schema}
+    before, after = (of_definition(Source("s", **common | options)) for options in (old, new))
+    sizes = dict.fromkeys(("lake.s", "lake.t"), TableSize(rows))
+    (change,) = plan([Stored(before, 1, 1, 0, 0)], [after], sizes=sizes).changes
+    return "; ".join(change.consequences)
+
+
+@pytest.mark.parametrize(
+    ("option", "added", "removed"),
+    [
+        ({"event_id": "id"}, "only one now counts", "now each of them counts"),
+        ({"event_time": "seen"}, "the time in seen", "the time in at"),
+        ({"available_at": "seen"}, "count from seen", "from their event time"),
+        ({"sequence": "id"}, "times by id", "times by value"),
+        ({"lateness": days(1)}, "1d late no longer count", "too late now count"),
+        ({"before_image": "gone"}, "are subtracted", "count as events"),
+        ({"keep": days(9)}, "older than 9d are deleted", "does not restore"),
+        ({"table": "lake.t"}, "lake.s no longer count", "lake.t no longer count"),
+    ],
+)
+def test_a_plan_says_how_stored_rows_are_reinterpreted(
+    option: dict[str, Any], added: str, removed: str
+) -> None:
+    """In both directions, and only if there are rows."""
+    assert added in notes({}, option)
+    assert removed in notes(option, {})
+    assert not notes(option, {}, rows=0)

@@ -1,0 +1,65 @@
+"""Says how a change of a source alters the meaning of the rows that its table already has."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tondo.features.definitions import Source
+from tondo.features.durations import FOREVER, duration
+from tondo.features.sources import APPENDED
+
+
+def reinterpretations(old: Source, new: Source) -> Iterator[str]:
+    """A note for each changed field that applies to existing rows as well as to new ones."""
+    if old.table != new.table:
+        yield f"the rows in {old.table} no longer count: they are not copied to {new.table}"
+        return
+    if {*old.id_columns} != {*new.id_columns}:
+        yield f"event_id= applies to stored rows too: {_duplicates(old, new)}"
+    if old.event_time != new.event_time:
+        time = "no time of their own" if new.has_facts else f"the time in {new.event_time}"
+        yield f"event_time= applies to stored rows too: they now have {time}"
+    if _availability(old) != _availability(new):
+        yield f"available_at= applies to stored rows too: they now count from {_availability(new)}"
+    if old.sequence != new.sequence:
+        yield (
+            "sequence= applies to stored rows too: first() and last() now order rows with equal "
+            f"times by {new.sequence or 'value'}"
+        )
+    if old.lateness != new.lateness:
+        yield f"lateness= applies to stored rows too: {_late_rows(old.lateness, new.lateness)}"
+    if old.before_image != new.before_image:
+        effects = {old.before_image: "count as events", new.before_image: "are subtracted"}
+        rows = (f"those with {flag} = true now {text}" for flag, text in effects.items() if flag)
+        yield f"before_image= applies to stored rows too: {', and '.join(rows)}"
+    if new.keep is not None and new.keep < (old.keep or FOREVER):
+        yield f"keep= applies to stored rows too: those older than {duration(new.keep)} are deleted"
+    elif old.keep is not None and old.keep != new.keep:
+        yield f"the change of keep= does not restore rows deleted after {duration(old.keep)}"
+    if new.at is not None:
+        before, after = old.format.given(), new.format.given()
+        for name in (name for name in {**before, **after} if before.get(name) != after.get(name)):
+            yield f"{name}= applies to stored rows too: all of {new.table} is read the new way"
+
+
+def _duplicates(old: Source, new: Source) -> str:
+    before, after = ", ".join(old.id_columns), ", ".join(new.id_columns)
+    if not after:
+        return f"copies with the same {before} counted once, and now each of them counts"
+    merged = f"of rows with the same {after}, only one now counts"
+    if not before:
+        return merged
+    return f"{merged}, and copies that only share their {before} each count"
+
+
+def _availability(source: Source) -> str:
+    if source.available_at == source.event_time:
+        return "their event time"
+    return "their arrival" if source.available_at == APPENDED else source.available_at
+
+
+def _late_rows(old: int | None, new: int | None) -> str:
+    if new is not None and (old is None or new < old):
+        return f"those that were more than {duration(new)} late no longer count"
+    limit = "" if new is None else f", if they were at most {duration(new)} late"
+    return f"those that were too late now count{limit}"
