@@ -27,6 +27,7 @@ from tondo.features.language.units.quantities import (
     power_of,
     says_microseconds,
 )
+from tondo.features.language.units.scales import ScaleCheck
 from tondo.features.language.units.sums import add_to_time, in_one_unit, is_rate_constant
 from tondo.features.language.units.terms import Term, number_in, with_args
 
@@ -76,6 +77,10 @@ class Units:
             epochs.check(name, features[name], self._current)
             if quantity.kind in (Kind.UNKNOWN, Kind.CONSTANT):
                 quantity = MICROSECONDS if says_microseconds(name) else UNKNOWN
+            scales = ScaleCheck(self._quantity_of_leaf)
+            quantity = replace(quantity, scale=scales.check(result))
+            if scales.warnings and not self._current.warnings:  # else they repeat the same cause
+                self._current.warn(scales.warnings[0])
             converted[name], self.features[name] = result, quantity  # type: ignore[assignment]
         return converted
 

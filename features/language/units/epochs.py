@@ -11,7 +11,12 @@ from tondo.features.dtypes import DType
 from tondo.features.durations import MINUTE
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.units.findings import Findings
-from tondo.features.language.units.quantities import Kind, Quantity, says_microseconds
+from tondo.features.language.units.quantities import (
+    PLAUSIBLE_TIMES,
+    Kind,
+    Quantity,
+    says_microseconds,
+)
 from tondo.features.language.units.terms import number_in
 
 _COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
@@ -22,8 +27,6 @@ _SUFFIXES = {
     "seconds": ("_s", "_sec", "_secs", "_seconds"),
     "milliseconds": ("_ms", "_msec", "_millis", "_milliseconds"),
 }
-_PLAUSIBLE_US = (6 * 10**14, 42 * 10**14)
-"""About the years 1989 to 2103."""
 _RULE = "Casts between times and integers count microseconds since 1970"
 
 
@@ -129,7 +132,7 @@ class EpochCheck:
             self._findings.warn(_column_warning(name, self._columns[name]))
         for number in sorted(value.constants):
             for unit, factor in _FACTORS.items():
-                if _PLAUSIBLE_US[0] <= number * factor <= _PLAUSIBLE_US[1]:
+                if PLAUSIBLE_TIMES[0] <= number * factor <= PLAUSIBLE_TIMES[1]:
                     self._findings.warn(
                         f"uses {number:.0f} as microseconds, but it looks like {unit} since 1970. "
                         f"{_RULE}: write {number:.0f} * {factor:_}."

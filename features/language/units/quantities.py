@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
 from tondo.features.dtypes import DType
 from tondo.features.durations import HOUR, MILLISECOND, MINUTE, SECOND, is_duration, is_multiple
+
+PLAUSIBLE_TIMES = (6 * 10**14, 42 * 10**14)
+"""About the years 1989 to 2103, in µs since 1970."""
 
 
 class Kind(Enum):
@@ -29,18 +32,32 @@ class Kind(Enum):
 
 
 @dataclass(frozen=True, slots=True)
+class Scale:
+    """The µs that 1 stands for: ``unit`` after all constant factors, and ``base`` before them.
+
+    ``column`` is set if only its name states the unit. An epoch counts from 1970.
+    """
+
+    unit: float
+    base: float = 1
+    column: str = ""
+    is_epoch: bool = False
+
+
+@dataclass(frozen=True, slots=True)
 class Quantity:
     """What a value measures. For a length, ``unit`` is the µs that 1 stands for.
 
     ``is_duration`` means that the length comes from ``days()`` or the like. ``power`` is the
     exponent of time: -1 for a rate per ``unit``, where 0 is an unclear unit. For a ratio, ``unit``
-    is the factor that would have corrected it by hand.
+    is the factor that would have corrected it by hand. A feature's ``scale`` is only for warnings.
     """
 
     kind: Kind
     unit: float = 0
     is_duration: bool = False
     power: float = 1
+    scale: Scale | None = field(default=None, compare=False)
 
     @property
     def has_unit(self) -> bool:

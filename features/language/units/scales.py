@@ -1,0 +1,221 @@
+"""Follows the exact unit of a number through constant factors, and warns where units disagree.
+
+Conversion only acts on durations. This check covers units that people convert by hand, and those
+that only the name of a column states. It never changes a value.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from tondo.features.aggregations import Aggregation
+from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
+from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
+from tondo.features.language.units.quantities import PLAUSIBLE_TIMES, Kind, Quantity, Scale
+from tondo.features.language.units.terms import number_in
+
+_UNITS = {
+    1e-3: ("nanoseconds", "nanos", "ns"),
+    1: ("microseconds", "micros", "usec", "us"),
+    MILLISECOND: ("milliseconds", "millis", "msec", "ms"),
+    SECOND: ("seconds", "secs", "sec", "s"),
+    MINUTE: ("minutes", "mins"),
+    HOUR: ("hours", "hrs"),
+    DAY: ("days",),
+}
+"""The name of each unit, and the other suffixes that stand for it."""
+_NOT_A_LENGTH = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
+"""Names such as orders_30_days, bytes_per_s and speed_m_s."""
+_COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
+_SHARED_UNIT = _COMPARISONS | {"add", "sub", "mod", "clip", "fill_null", "if"}
+_PRODUCTS = ("mul", "div", "floordiv")
+_SAME_UNIT = ("abs", "neg", "floor", "ceil", "first", "last", "min", "max", "mean", "sum", "stddev")
+_LONGEST_S = 3_660 * 86_400
+_TIME = Scale(math.nan)
+"""Stands for a time, which has no unit until it is cast or subtracted."""
+
+
+class ScaleCheck:
+    """Checks one converted feature; ``quantity_of`` says what a column or feature measures."""
+
+    def __init__(self, quantity_of: Callable[[Expr], Quantity]) -> None:
+        self._quantity_of = quantity_of
+        self.warnings: list[str] = []
+
+    def check(self, feature: Aggregation | Expr) -> Scale | None:
+        """Collects the warnings about a feature; returns its scale, if that is known."""
+        if isinstance(feature, Expr):
+            return self._visit(feature)
+        scales = [self._visit(expr) for expr in feature.expressions()]
+        return scales[0] if feature.kind in _SAME_UNIT else None
+
+    def _visit(self, expr: Expr, is_factor: bool = False) -> Scale | None:
+        if not isinstance(expr, Call):
+            return self._visit_leaf(expr)
+        scales = [self._visit(arg, expr.op in _PRODUCTS) for arg in expr.args]
+        if expr.op in _PRODUCTS:
+            scale = self._visit_product(expr, *scales)
+            if scale is not None and not is_factor:
+                self._check_divisor(scale)
+            return scale
+        if expr.op == "cast":
+            return self._visit_cast(scales[0], str(expr.params[0]))
+        if expr.op in _SHARED_UNIT:
+            start = 1 if expr.op == "if" else 0
+            scale = self._combine(expr.op, expr.args[start:], scales[start:])
+            return None if expr.op in _COMPARISONS else scale
+        return scales[0] if expr.op in _SAME_UNIT else None
+
+    def _visit_leaf(self, expr: Expr) -> Scale | None:
+        if isinstance(expr, DurationLit):
+            return None
+        quantity = self._quantity_of(expr)
+        if quantity.kind is Kind.TIME:
+            return _TIME
+        is_stored = isinstance(expr, Col) and "__" not in expr.name
+        return _scale_of_name(expr.names()[0]) if is_stored else quantity.scale
+
+    def _visit_cast(self, scale: Scale | None, target: str) -> Scale | None:
+        if target == "time":
+            if scale and _unit_name(scale.unit) not in ("", "microseconds"):
+                self.warnings.append(
+                    f"casts {_describe(scale)} to a time, but the cast counts microseconds since "
+                    f"1970. Write {_factor(scale.unit).replace('/', '//')} before it."
+                )
+            return _TIME
+        if target not in ("int", "float"):
+            return None
+        return Scale(1, is_epoch=True) if scale is _TIME else scale
+
+    def _visit_product(self, call: Call, left: Scale | None, right: Scale | None) -> Scale | None:
+        scale, factor = left, call.args[1]
+        if call.op == "mul" and left is None:
+            scale, factor = right, call.args[0]
+        if scale is None or scale is _TIME:
+            return None
+        if isinstance(factor, DurationLit) and isinstance(factor.value, int | float):
+            unit = factor.value * factor.unit
+            if call.op != "mul":
+                return None if scale.column or unit <= 0 else replace(scale, unit=unit)
+            if scale.column and _are_different(scale.unit, unit):
+                self.warnings.append(
+                    f"uses {_describe(scale)} as a number of {_unit_name(unit)}. Multiply it by "
+                    "the duration of its own unit."
+                )
+        number = abs(number_in(factor) or 1)
+        if number == 1:  # not a constant, or the `* 1` that confirms a unit
+            return None
+        return replace(scale, unit=scale.unit / number if call.op == "mul" else scale.unit * number)
+
+    def _check_divisor(self, scale: Scale) -> None:
+        """Warns about a unit that is a thousand or a million times off from a usual one."""
+        usual = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks", 30 * DAY: "months"}
+        usual |= {365 * DAY: "years", 1461 * DAY // 4: "years", MINUTE: "minutes"}
+        for unit, name in usual.items():
+            for error in (1e-6, 1e-3, 1e3):
+                # Hours times 1,000 may be a price, but nothing explains a short divisor.
+                is_short = scale.base * 1.5 < scale.unit and scale.base < SECOND
+                if math.isclose(scale.unit, unit * error) and (error > 1 or is_short):
+                    self.warnings.append(
+                        f"divides {_describe(replace(scale, unit=scale.base))} by "
+                        f"{scale.unit / scale.base:,.0f}. For {name}, divide by "
+                        f"{unit / scale.base:_.0f}."
+                    )
+
+    def _combine(
+        self, op: str, args: Sequence[Expr], scales: Sequence[Scale | None]
+    ) -> Scale | None:
+        """Checks values that must share a unit; returns the scale of the result."""
+        if any(scale is _TIME for scale in scales):
+            return Scale(SECOND, base=SECOND) if op == "sub" else _TIME
+        known = [scale for scale in scales if scale is not None]
+        if not known:
+            return None
+        first = known[0]
+        for arg, scale in zip(args, scales, strict=True):
+            if scale is None:
+                self._check_operand(op, first, arg)
+            elif _are_different(first.unit, scale.unit):
+                self.warnings.append(
+                    f"combines {_describe(first)} with {_describe(scale)}. Convert the latter "
+                    f"with {_factor(scale.unit / first.unit)}, or write * 1 if it is right."
+                )
+        if not all(math.isclose(scale.unit, first.unit) for scale in known):
+            return None
+        is_length = op == "mod" or (op == "sub" and number_in(args[1]) is None)
+        return replace(first, is_epoch=first.is_epoch and not is_length)
+
+    def _check_operand(self, op: str, scale: Scale, operand: Expr) -> None:
+        number = number_in(operand)
+        if number is not None and (unit := _likely_unit(abs(number), scale, op)):
+            self.warnings.append(
+                f"combines {_describe(scale)} with {number:,}, which looks like "
+                f"{_unit_name(unit)}. If so, write {number:_} {_factor(unit / scale.unit)}."
+            )
+        elif (
+            scale == Scale(1)
+            and isinstance(operand, Col | Ref)
+            and self._quantity_of(operand).kind is Kind.UNKNOWN
+        ):
+            self.warnings.append(
+                f"combines microseconds with {operand.name!r}, whose unit is not known. Write "
+                "* 1_000_000 after it if it is in seconds, or * 1 to confirm microseconds."
+            )
+
+
+def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
+    """The unit in which a constant makes sense, if it makes none in that of the scale."""
+    name, length = _unit_name(scale.unit), number * scale.unit
+    if not name:
+        return None
+    if scale.is_epoch and op in _COMPARISONS:
+        low, high = PLAUSIBLE_TIMES
+        units = (unit for unit in (1, MILLISECOND, SECOND) if low <= number * unit <= high)
+        return next((unit for unit in units if _are_different(unit, scale.unit)), None)
+    if name in ("hours", "days"):
+        return SECOND if is_multiple(number, 86_400) else None
+    is_millis = is_multiple(number, 3_600_000) and not is_multiple(number, SECOND)
+    if name == "seconds":
+        return MILLISECOND if is_millis and op in _COMPARISONS else None
+    if name == "minutes" or is_multiple(length, 5 * SECOND):
+        return None
+    if name == "microseconds" and (is_millis or is_multiple(number, 86_400_000)):
+        return MILLISECOND
+    if number > _LONGEST_S:
+        return None
+    if is_multiple(number, 86_400):
+        return SECOND
+    # Stored latencies can be a few µs, but the times of events are rarely that close.
+    is_odd = number % 1_000 and (is_multiple(number, 60) or 1 < number < 1_000)
+    is_seconds = is_multiple(number, 3_600) and not is_multiple(length, SECOND / 10)
+    is_seconds = is_seconds or bool(is_odd and name == "microseconds") or number == 3_600
+    return SECOND if is_seconds and not scale.column else None
+
+
+def _scale_of_name(column: str) -> Scale | None:
+    stem, _, suffix = column.lower().rpartition("_")
+    if not stem or _NOT_A_LENGTH.search(column.lower()):
+        return None
+    units = (unit for unit, suffixes in _UNITS.items() if suffix in suffixes)
+    return next((Scale(unit, base=unit, column=column) for unit in units), None)
+
+
+def _unit_name(unit: float) -> str:
+    return next((names[0] for size, names in _UNITS.items() if math.isclose(unit, size)), "")
+
+
+def _are_different(unit: float, other: float) -> bool:
+    """Whether both are usual units, and not the same. Twice a length is in no other unit."""
+    return len({_unit_name(unit), _unit_name(other)} - {""}) == 2
+
+
+def _describe(scale: Scale) -> str:
+    origin = f" (going by the name {scale.column!r})" if scale.column else ""
+    return f"{_unit_name(scale.unit)}{origin}"
+
+
+def _factor(ratio: float) -> str:
+    return f"* {ratio:_.0f}" if ratio >= 1 else f"/ {1 / ratio:_.0f}"

@@ -1,0 +1,80 @@
+"""A plan warns where units of time that were converted by hand, or named, do not match."""
+
+from __future__ import annotations
+
+import itertools
+from dataclasses import replace
+from datetime import datetime
+from typing import Any
+
+import pytest
+
+import tondo.features as f
+from tests.unit.test_app_unit_warnings import resources, unit_warnings
+from tests.unit.test_features_durations import LATE, ROW, SCHEMA, SOURCE, value, view
+from tondo.features import col, ref
+
+NAMED = replace(SOURCE, schema=SCHEMA | dict.fromkeys(("w_ms", "w_s", "n_30_days"), int))
+EPOCH = col("at").cast(int)
+MICROS = EPOCH - col("due").cast(int)
+LENGTHS = [MICROS, MICROS / 1000, MICROS // 10**6, MICROS / 3600 / 1e6, MICROS / f.days(1)]
+LENGTHS += [LATE, LATE.cast(int), LATE * 1000, 1e6 * LATE, LATE / 60 / 60, LATE / f.days(1)]
+
+
+def warnings(expr: Any) -> list[str]:
+    """The warnings about an expression over the columns."""
+    return unit_warnings([], resources(view(NAMED, x=f.last(expr))))
+
+
+def test_two_forms_of_one_length_get_a_warning_if_their_values_differ() -> None:
+    """Also if they are features of another view."""
+    values = [value(f.last(each)) for each in LENGTHS]
+    assert values[5] == (ROW["at"] - ROW["due"]).total_seconds()
+    request = f.RequestView("r", {}, {"x": ref("v:a") < ref("v:b")})
+    for (a, x), (b, y) in itertools.combinations(zip(LENGTHS, values, strict=True), 2):
+        assert bool(warnings(a < b)) == (x != y), (a, b)
+        planned = resources(view(a=f.max(a), b=f.mean(b)), request)
+        assert bool(unit_warnings([], planned)) == (x != y), (a, b)
+
+
+@pytest.mark.parametrize("days", [1, 7, 14, 30, 90, 365])
+def test_days_in_seconds_only_fit_seconds(days: int) -> None:
+    """The same days in the unit of the other side always fit."""
+    for length in LENGTHS:
+        per_day = round(value(f.last(length)) / 10)
+        assert bool(warnings(length < days * 86_400)) == (per_day != 86_400), length
+        assert not warnings(length < days * per_day), length
+    assert "looks like milliseconds" in warnings(days * 86_400_000 > MICROS)[0]
+
+
+@pytest.mark.parametrize(
+    ("wrong", "hint", "right"),
+    [
+        (MICROS < 604_800, "604_800 * 1_000_000", MICROS < 604_800 * 1_000_000),
+        (MICROS / 86_400, "by 86_400_000_000", MICROS / 86_400_000_000),
+        (LATE / 86_400_000, "by 86_400.", LATE / 86_400),
+        (EPOCH % 86_400, "* 1_000_000", EPOCH % (86_400 * 1_000_000)),
+        (EPOCH / 1000 > 1_700_000_000, "* 1_000.", EPOCH / 1000 > 1_700_000_000_000),
+        (LATE - col("w_ms"), "/ 1_000", LATE - col("w_ms") / 1_000),
+        (LATE - col("w_ms"), "* 1 if", LATE - col("w_ms") * 1),
+        (MICROS - col("n"), "* 1 to", MICROS - col("n") * 1),
+        (col("w_ms") * f.seconds(1), "own unit", col("w_ms") * f.milliseconds(1)),
+        (
+            (col("w_ms") * 10**6).cast(datetime),
+            "// 1_000",
+            (col("w_ms") * 10**6 // 1_000).cast(datetime),
+        ),
+    ],
+)
+def test_the_hint_ends_the_warning(wrong: Any, hint: str, right: Any) -> None:
+    """Each mistake gets one warning."""
+    (warning,) = warnings(wrong)
+    assert hint in warning
+    assert not warnings(right)
+
+
+def test_other_factors_and_names_are_not_units() -> None:
+    """Multiples, prices per hour, latencies and counts over a period."""
+    lengths = [col("w_s") < LATE * 2, LATE / 3600 * 1000, col("w_ms") / 60 / 1000]
+    for expr in (*lengths, col("wait_us") > 300, col("w_s") + col("n_30_days")):
+        assert not warnings(expr)
