@@ -30,6 +30,7 @@ from tondo.features.reading.times import (
 
 Cast = Callable[[Column, pa.Array], pa.Array]
 _EXACT = 2**53
+_EXACT_BY_BITS = {16: 2**11, 32: 2**24}
 
 
 def cast_column(
@@ -115,7 +116,7 @@ def _ints_as_floats(column: Column, numbers: pa.Array) -> pa.Array:
 
 def _whole(column: Column, numbers: pa.Array) -> pa.Array:
     """Converts whole numbers that were stored as floats because some are missing."""
-    numbers = _nan_as_null(numbers)
+    numbers = _widened(column, numbers)
     exact = pc.and_(pc.equal(pc.floor(numbers), numbers), pc.less_equal(pc.abs(numbers), _EXACT))
     bad = pc.index(pc.fill_null(exact, True), False).as_py()
     if bad >= 0:
@@ -163,7 +164,7 @@ CASTS: Mapping[tuple[str, DType], Cast] = {
     ("float", "bool"): lambda c, v: _ints_as_bools(c, _whole(c, v)),
     ("float", "float"): lambda c, v: _same(c, v, "float"),
     ("float", "int"): _whole,
-    ("float", "time"): lambda c, v: times_of_numbers(c, _nan_as_null(v)),
+    ("float", "time"): lambda c, v: times_of_numbers(c, _widened(c, v)),
     ("decimal", "float"): _of_decimals(floats),
     ("decimal", "int"): _of_decimals(ints),
     ("time", "time"): lambda c, v: _same(c, v, "time"),
@@ -175,8 +176,12 @@ CASTS: Mapping[tuple[str, DType], Cast] = {
 """The conversion for each kind of column and logical type; all others are refused."""
 
 
-def _nan_as_null(numbers: pa.Array) -> pa.Array:
-    numbers = pc.cast(numbers, pa.float64())
+def _widened(column: Column, numbers: pa.Array) -> pa.Array:
+    """Floats that stand for integers or times, as float64 with null for NaN."""
+    bits, numbers = numbers.type.bit_width, pc.cast(numbers, pa.float64())
+    if limit := _EXACT_BY_BITS.get(bits):
+        what = f"column {column.name!r} is stored as float{bits}, which rounds numbers above"
+        column.remarks.add(f"{what} {limit:,},", pc.greater(pc.abs(numbers), limit).true_count)
     return pc.if_else(pc.is_nan(numbers), pa.scalar(None, pa.float64()), numbers)
 
 
@@ -186,21 +191,30 @@ def _cast_nested(column: Column, values: pa.Array, dtype: DType, kind: str) -> p
         return _cast_json(column, _parsed(column, values), dtype)
     if kind != dtype.partition("<")[0]:
         raise column.refused(f" is {values.type}, but the source declares {dtype}", "")
-    if kind == "map":
-        return _same_nested(column, values, dtype)
-    lists = values.cast(pa.list_(values.type.value_type))
-    elements = cast_column(column, lists.flatten(), element_of(dtype))
-    lengths = pc.fill_null(pc.list_value_length(lists), 0).to_numpy(zero_copy_only=False)
-    offsets = pa.array(np.concatenate([[0], np.cumsum(lengths)]), pa.int32())
-    nulls = lists.is_null() if lists.null_count else None
-    return pa.ListArray.from_arrays(offsets, elements, to_arrow(dtype), mask=nulls)
+    if kind == "list":
+        return _nested(column, pc.list_value_length(values), values.flatten(), None, dtype)
+    # Arrow cannot flatten maps, so they become lists of their entries.
+    offsets = pa.array(values.offsets.to_numpy())
+    entries = pa.ListArray.from_arrays(offsets, values.values, mask=values.is_null())
+    keys, elements = entries.flatten().flatten()
+    return _nested(column, pc.list_value_length(entries), elements, keys, dtype)
 
 
-def _same_nested(column: Column, values: pa.Array, dtype: DType) -> pa.Array:
+def _nested(
+    column: Column, lengths: pa.Array, elements: Any, keys: pa.Array | None, dtype: DType
+) -> pa.Array:
+    """Lists, or maps if there are ``keys``, whose elements are converted like single values."""
+    sizes = pc.fill_null(lengths, 0).to_numpy(zero_copy_only=False)
+    offsets = pa.array(np.concatenate([[0], np.cumsum(sizes)]), pa.int32())
+    converted = cast_column(column.of_elements(offsets.to_numpy()), elements, element_of(dtype))
+    nulls = lengths.is_null() if lengths.null_count else None
+    if keys is None:
+        return pa.ListArray.from_arrays(offsets, converted, to_arrow(dtype), mask=nulls)
     try:
-        return values.cast(to_arrow(dtype))
-    except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
-        raise column.refused(f" is not {dtype}: {error}", "") from None
+        texts = keys.cast(pa.string())
+        return pa.MapArray.from_arrays(offsets, texts, converted, to_arrow(dtype), mask=nulls)
+    except (pa.ArrowInvalid, pa.ArrowNotImplementedError):
+        raise column.refused(f" is not {dtype}", "Use text as keys.") from None
 
 
 def _parsed(column: Column, texts: pa.Array) -> list[Any]:
@@ -254,12 +268,29 @@ _JSON: Mapping[DType, set[type]] = {
 
 
 def _json_nested(column: Column, values: Sequence[Any], dtype: DType) -> pa.Array:
-    pairs = [list(value.items()) if isinstance(value, dict) else value for value in values]
-    try:
-        return pa.array(pairs, to_arrow(dtype))
-    except (TypeError, OverflowError, pa.ArrowInvalid) as error:
-        hint = "Use null, or values of that type."
-        raise column.refused(f": not {dtype}: {error}", hint) from None
+    is_map = dtype.startswith("map<")
+    elements, keys = list[Any](), list[str]()
+    for row, value in enumerate(values):
+        if value is None:
+            continue
+        items = list(value.items()) if is_map and isinstance(value, dict) else value
+        if not isinstance(items, list | tuple) or (is_map and not all(map(_is_entry, items))):
+            hint = f"Write a JSON {'object' if is_map else 'list'}, or null."
+            raise column.bad_value(row, value, f"is not {dtype}", hint)
+        if is_map:
+            keys += [key for key, _ in items]
+            items = [item for _, item in items]
+        elements += items
+    if element_of(dtype) == "float":  # embeddings may have flags among their numbers
+        elements = [float(item) if type(item) is bool else item for item in elements]
+    lengths = pa.array([None if value is None else len(value) for value in values], pa.int32())
+    return _nested(
+        column, lengths, elements, pa.array(keys, pa.string()) if is_map else None, dtype
+    )
+
+
+def _is_entry(item: object) -> bool:
+    return isinstance(item, list | tuple) and len(item) == 2 and isinstance(item[0], str)
 
 
 _KINDS: Mapping[str, Sequence[Callable[[pa.DataType], bool]]] = {

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
+import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
@@ -66,7 +68,8 @@ class Column:
 
     ``decimal`` is the decimal sign of numbers in text. If it is None, a point is the decimal sign,
     and numbers with a comma are refused unless they are unambiguous. If it is UNCLEAR, numbers such
-    as 1.280 are refused, too. ``row_numbers`` is explained at ``Piece``.
+    as 1.280 are refused, too. ``row_numbers`` is explained at ``Piece``. For the elements of
+    lists, ``offsets`` has the index of each row's first element.
     """
 
     file: str
@@ -76,9 +79,14 @@ class Column:
     decimal: str | None = None
     remarks: Remarks = field(default_factory=Remarks)
     row_numbers: Sequence[int] | None = None
+    offsets: npt.NDArray[np.int32] | None = None
 
     def __str__(self) -> str:
         return f"{self.file}, column {self.name!r}"
+
+    def of_elements(self, offsets: npt.NDArray[np.int32]) -> Column:
+        """The column for the elements of its lists or maps, whose errors name the right row."""
+        return replace(self, offsets=offsets if self.offsets is None else offsets[self.offsets])
 
     def refused(self, why: str, hint: str) -> BadColumn:
         """An error about the whole column."""
@@ -90,15 +98,21 @@ class Column:
 
     def refused_row(self, row: int, why: str, hint: str) -> BadColumn:
         """An error about a row, counted from 0, whose value cannot be shown."""
+        row = self._row_of(row)
         return BadColumn(f"{self}{self._row(row)}: {why}", hint, self.name, row)
 
     def unclear(self, row: int | None, why: str, hint: str) -> Unclear:
         """An error about an ambiguous value, or about the whole column if ``row`` is None."""
+        row = None if row is None else self._row_of(row)
         place = "" if row is None else self._row(row)
         return Unclear(f"{self}{place}: {why}", hint, self.name, row)
 
+    def _row_of(self, index: int) -> int:
+        if self.offsets is None:
+            return index
+        return int(np.searchsorted(self.offsets, index, side="right")) - 1
+
     def _row(self, row: int) -> str:
-        # Elements of lists are converted together, and may be more than the rows.
         if self.row_numbers is not None and row < len(self.row_numbers):
             return f", row {self.row_numbers[row]}"
         return f", row {self.first_row + row}"

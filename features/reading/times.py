@@ -213,7 +213,9 @@ def _of_far_future(naive: pa.Array, zone: str, places: pa.Array) -> pa.Array:
 
 def _written_out(numbers: pa.Array) -> pa.Array | None:
     """Local times from numbers such as 20250301 or 20250301101500, if all of them are such."""
-    texts = pc.cast(pc.cast(numbers, pa.int64(), safe=False), pa.string())
+    if (whole := strict_cast(numbers, pa.int64())) is None:
+        return None
+    texts = pc.cast(whole, pa.string())
     for form, plain in _WRITTEN_OUT:
         if pc.all(pc.match_substring_regex(texts, form)).as_py():
             return strict_cast(pc.replace_substring_regex(texts, form, plain), LOCAL)
