@@ -65,6 +65,8 @@ class Loader(yaml.SafeLoader):
         node = super().compose_scalar_node(anchor)
         if tag is not None and tag not in self.yaml_constructors:
             raise _error("a value that starts with ! is read as a tag; put it in quotes", node)
+        if tag == f"{_TAG}null" and node.value.lower() not in ("", "~", "null"):
+            raise _mismatch(node)
         return node
 
     def construct_document(self, node: yaml.Node) -> Any:
@@ -74,6 +76,14 @@ class Loader(yaml.SafeLoader):
 
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         """The value of a node; an ``Unquoted`` if converting it would lose how it was written."""
+        try:
+            value = self._construct(node, deep)
+            return value.decode() if isinstance(value, bytes) else value  # no field holds bytes
+        except (AttributeError, LookupError, TypeError, ValueError):
+            # PyYAML assumes that a value fits its tag, which `!!bool y` does not.
+            raise _mismatch(node) from None
+
+    def _construct(self, node: yaml.Node, deep: bool) -> Any:
         if not isinstance(node, yaml.ScalarNode) or node.style:
             return super().construct_object(node, deep)
         text, kind = str(node.value), node.tag.removeprefix(_TAG)
@@ -87,13 +97,17 @@ class Loader(yaml.SafeLoader):
             value = super().construct_object(node, deep)
         except ValueError:  # it only looks like a date or a number, such as 2025-02-30
             return text
+        if isinstance(value, bytes):
+            return value
         if isinstance(value, date) and not isinstance(value, datetime):
             return text
         is_exact = str(value).lower() == text.lower() and not isinstance(value, datetime)
         return value if value is None or is_exact else _or(text, value)
 
-    def construct_mapping(self, node: yaml.MappingNode, deep: bool = False) -> dict[Hashable, Any]:
+    def construct_mapping(self, node: yaml.Node, deep: bool = False) -> dict[Hashable, Any]:
         """A mapping whose keys are text, as they were written."""
+        if not isinstance(node, yaml.MappingNode):
+            raise _mismatch(node)
         self.flatten_mapping(node)
         return {self._key(key): self.construct_object(value, deep) for key, value in node.value}
 
@@ -130,6 +144,11 @@ def _or(text: str, meaning: bool | float | datetime) -> Unquoted:
     value = Unquoted(text)
     value.meaning = meaning
     return value
+
+
+def _mismatch(node: yaml.Node) -> yaml.YAMLError:
+    tag = node.tag.replace(_TAG, "!!")
+    return _error(f"this value is not a valid {tag}; correct it, or remove the tag", node)
 
 
 def _error(problem: str, node: yaml.Node) -> yaml.YAMLError:

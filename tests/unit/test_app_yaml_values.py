@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -180,3 +181,22 @@ def test_a_value_that_starts_with_an_exclamation_mark_needs_quotes(text: str) ->
     with pytest.raises(BadInput, match="put it in quotes"):
         spec_of("Rule", f"\n  given: m\n  when: version\n  only_if: {text}")
     assert read_yaml_text(f'a: "{text}"\nb: !!str c') == {"a": text, "b": "c"}
+
+
+@pytest.mark.parametrize("tag", [tag for tag in yaml.SafeLoader.yaml_constructors if tag])
+def test_no_explicit_tag_gives_a_raw_error(tag: str) -> None:
+    """With any value, in a field of any type."""
+    for text in ("y", "'y'", "''", "", "[a]", "{a: b}", "[{a: b}]", "'2025-02-30'", "/w==", "é"):
+        value = f"!<{tag}> {text} "
+        for spec in (value, f"{{family: {value}}}", f"{{family: f, rollout: {value}}}"):
+            with suppress(TondoError):
+                spec_of("Deployment", spec)
+        with suppress(TondoError):
+            spec_of("Schedule", f"{{family: f, cron: '0 * * * *', settings: {{a: {value}}}}}")
+
+
+@pytest.mark.parametrize("text", ["!!bool y", "!!null y", "!!int 'y'", "!!map [y]"])
+def test_a_value_that_does_not_fit_its_tag_is_refused_with_its_line(text: str) -> None:
+    """The error names the tag."""
+    with pytest.raises(TondoError, match=rf"x\.yaml:4.*not a valid {text.split()[0]}"):
+        spec_of("Deployment", f"{{family: {text}}}")
