@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import timedelta
 from typing import Any
 
 from tondo.features.durations import (
@@ -15,8 +14,8 @@ from tondo.features.durations import (
     SECOND,
     Duration,
     ScaledDuration,
+    as_duration,
     duration,
-    from_timedelta,
     is_duration,
 )
 from tondo.features.errors import DefinitionError
@@ -62,9 +61,8 @@ def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND
     Raises DefinitionError for anything else, and for a number that was evidently meant in
     another unit.
     """
-    if isinstance(value, timedelta):
-        value = from_timedelta(value)
-    elif isinstance(value, ScaledDuration) and abs(value) <= CALENDAR:
+    value = as_duration(value)
+    if isinstance(value, ScaledDuration) and abs(value) <= CALENDAR:
         value = Duration(round(float(value)))
     check_duration(place, name, value, least)
     if value is None:

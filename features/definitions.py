@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
-from datetime import timedelta
 from typing import Any
 
 from tondo.features.aggregations import (
@@ -27,7 +26,7 @@ from tondo.features.checks import (
 )
 from tondo.features.creations import record
 from tondo.features.dtypes import DType, dtype_of
-from tondo.features.durations import duration, from_timedelta, plain
+from tondo.features.durations import as_duration, duration, plain
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import check_lasting
 from tondo.features.frozen import ByValue, Computed, FrozenMap
@@ -375,7 +374,7 @@ class FeatureService(ByValue):
         set_fields(
             self,
             max_staleness=checked_duration(place, "max_staleness", self.max_staleness, least=1),
-            lag=checked_duration(place, "lag", self.lag, least=0),
+            lag=checked_duration(place, "lag", self.lag, least=0) or 0,
         )
         check_choice(place, "clock", self.clock, ("wall", "replay"))
         check_choice(place, "on_stale", self.on_stale, ("default", "error"))
@@ -384,7 +383,8 @@ class FeatureService(ByValue):
 
 def _default(place: str, ref: str, value: Any) -> Any:
     """A default is stored as a plain number, and the feature's unit is not known here."""
-    if not isinstance(value, timedelta):
+    check_kind(place, "a key of defaults", ref, str)
+    if (length := as_duration(value)) is value:
         return plain(value)  # a plan warns if it looks like a duration in the wrong unit
     if not says_microseconds(str(ref)):
         raise DefinitionError(
@@ -392,7 +392,7 @@ def _default(place: str, ref: str, value: Any) -> Any:
             "Write it in the feature's unit. A difference of times is in seconds: "
             "days(7) / seconds(1).",
         )
-    return plain(from_timedelta(value))
+    return plain(length)
 
 
 Definition = Entity | Source | FeatureView | RequestView | FeatureService

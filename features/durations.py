@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import operator
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import date, timedelta
 from functools import cache
 from numbers import Integral, Real
 from typing import Any
@@ -83,11 +83,26 @@ def _methods(rule: Callable[..., Any], operation: _Operation) -> tuple[Any, Any]
     """The method for an operator, and the one for its operands in reverse."""
 
     def apply(a: Any, b: Any, other: Any) -> Any:
+        is_time = isinstance(other, date | timedelta) or _numpy_kind(other) in ("m", "M")
+        if is_time and operation not in (operator.mul, operator.pow):
+            return operation(*(_as_operand(each, other) for each in (a, b)))
         if getattr(other, "shape", None) == () and other.dtype.kind not in "iuf":
-            return _plainly(operation, a, b)  # such as NumPy's times
+            return _plainly(operation, a, b)
         return rule(operation, a, b) if isinstance(other, Real) else NotImplemented
 
     return lambda a, b: apply(a, b, b), lambda b, a: apply(a, b, a)
+
+
+def _as_operand(value: Any, other: Any) -> Any:
+    """An operand in the form in which a duration can meet ``other``, a time or a timedelta."""
+    if value is other:
+        length = as_duration(value)
+        return value if _numpy_kind(value) else length
+    if _numpy_kind(other):
+        import numpy as np
+
+        return np.timedelta64(round(plain(value)), "us")
+    return timedelta(microseconds=plain(value)) if isinstance(other, date) else value
 
 
 def _plainly(operation: _Operation, a: Any, b: Any) -> Any:
@@ -193,6 +208,20 @@ def from_timedelta(length: timedelta) -> Duration:
     return Duration(length // timedelta(microseconds=1))
 
 
+def as_duration(value: Any) -> Any:
+    """A timedelta of Python, pandas or NumPy as a duration; anything else as it is.
+
+    Raises DefinitionError for one without a fixed length, such as a month or NaT.
+    """
+    if _numpy_kind(value) != "m":
+        return from_timedelta(value) if isinstance(value, timedelta) else value
+    if value.dtype.name.endswith(("Y]", "M]", "64")) or value.item() is None:
+        raise DefinitionError(
+            f"{value!r} has no fixed length", "Use, for example, hours(3) or days(30)."
+        )
+    return Duration(int(value.astype("timedelta64[us]").astype("int64")))
+
+
 def milliseconds(count: int) -> Duration:
     """``count`` milliseconds."""
     return _length("milliseconds", count, MILLISECOND)
@@ -219,11 +248,11 @@ def days(count: int) -> Duration:
 
 
 def _length(unit: str, count: Any, size: int) -> Duration:
-    if is_duration(count):
+    if is_duration(as_duration(count)):
         raise DefinitionError(
             f"{unit}() was given a duration, not a number of {unit}", "Use that duration itself."
         )
-    if isinstance(count, bool) or not isinstance(count, Integral) or _is_timedelta(count):
+    if isinstance(count, bool) or not isinstance(count, Integral):
         raise DefinitionError(
             f"{unit}({count!r}) is not a whole number of {unit}",
             "Use an int, if necessary of a smaller unit.",
@@ -232,9 +261,9 @@ def _length(unit: str, count: Any, size: int) -> Duration:
     return Duration(int(count) * size)
 
 
-def _is_timedelta(value: Any) -> bool:
-    """Whether it is NumPy's timedelta, which counts as an integer."""
-    return getattr(getattr(value, "dtype", None), "kind", "") == "m"
+def _numpy_kind(value: Any) -> str:
+    """The type code of a NumPy scalar, such as "m" for a timedelta; empty for other values."""
+    return str(value.dtype.kind) if getattr(value, "shape", None) == () else ""
 
 
 @cache

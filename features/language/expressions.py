@@ -14,7 +14,7 @@ from tondo.features.dtypes import DType, dtype_of
 from tondo.features.durations import (
     DurationPower,
     ScaledDuration,
-    from_timedelta,
+    as_duration,
     is_duration,
     plain,
 )
@@ -148,6 +148,12 @@ class Expr(SuggestsMethods):
         "float(), int() and math functions", "Use cast(), or methods such as log() and sqrt()."
     )
     __xor__ = __rxor__ = _unsupported("^", "Use != between two conditions.")
+    __matmul__ = __rmatmul__ = _unsupported("@", "Use dot(a, b).")
+    __divmod__ = __rdivmod__ = _unsupported("divmod()", "Use // and %.")
+    __pos__ = _unsupported("a leading +", "Leave it out.")
+    __lshift__ = __rlshift__ = __rshift__ = __rrshift__ = _unsupported(
+        "<< and >>", "Use * or // with a power of two."
+    )
 
     def is_null(self) -> Expr:
         """True where the value is null."""
@@ -166,6 +172,8 @@ class Expr(SuggestsMethods):
         if more or isinstance(values, (str, Expr)) or not isinstance(values, Iterable):
             arguments = ", ".join(map(repr, (values, *more)))
             raise DefinitionError(f"is_in({arguments}) needs a list", "Write is_in(['a', 'b']).")
+        if getattr(values, "ndim", 1) > 1:  # a data frame would give its column names
+            raise DefinitionError("is_in() needs a list, not a table", "Write is_in(table['a']).")
         constants = [lit(value) for value in values]
         if isinstance(values, Set) and any(each.dtype in ("str", "time") for each in constants):
             # Their order differs in each process, and the fingerprint would change with it.
@@ -375,12 +383,9 @@ def lit(value: Any) -> Lit:
     """A constant of the feature language. Raises DefinitionError for unsupported values."""
     if isinstance(value, DurationPower):
         return DurationLit(float(value), "float", unit=0)
-    if isinstance(value, np.timedelta64):
-        value = value.astype("timedelta64[us]")
-    if isinstance(value, np.generic):
+    value = as_duration(value)
+    if isinstance(value, np.generic) and not isinstance(value, np.datetime64):
         value = value.item()
-    if isinstance(value, timedelta):
-        value = from_timedelta(value)
     if is_duration(value):
         number = lit(plain(value))
         unit = value.unit if isinstance(value, ScaledDuration) else 1
@@ -421,7 +426,7 @@ def is_unicode(text: str) -> bool:
 
 def _text(value: Any) -> str:
     if isinstance(value, str) and is_unicode(value):
-        return value
+        return str.__str__(value)  # of an enum's member, str() may give the name
     raise DefinitionError(f"{value!r} is not valid text", "Use a str without lone surrogates.")
 
 
@@ -478,6 +483,7 @@ class _Builder(SuggestsMethods):
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = refused(*_INCOMPLETE)
     __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = refused(*_INCOMPLETE)
     __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = refused(*_INCOMPLETE)
+    __rfloordiv__ = __rmod__ = __rand__ = __ror__ = __abs__ = refused(*_INCOMPLETE)
 
 
 def refuse_incomplete(value: Any) -> None:

@@ -13,12 +13,14 @@ from typing import Any
 
 import numpy as np
 import orjson
+import pandas as pd
 import pyarrow as pa
 import pytest
 import yaml
 
 import tondo.features as f
 from tondo.features import col, days, hours, minutes, ref, seconds
+from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import micros
 from tondo.features.language.units import Units
@@ -340,3 +342,42 @@ def test_a_timedelta_as_a_default_is_refused() -> None:
     """It would be served as microseconds. A plan warns about ``days(30)``, which is an int."""
     with pytest.raises(f.DefinitionError, match="is a duration"):
         f.FeatureService("s", ["v:*"], defaults={"v:late": timedelta(30)})
+
+
+@pytest.mark.parametrize(
+    "length",
+    [
+        timedelta(hours=5),
+        pd.Timedelta(hours=5),
+        np.timedelta64(5, "h"),
+        np.timedelta64(5 * 3600 * 10**9, "ns"),
+    ],
+)
+def test_a_timedelta_mixes_with_durations(length: Any) -> None:
+    """Python's timedelta is the reference."""
+    for name in ("add", "sub", "lt", "le", "gt", "ge", "eq", "ne", "mod", "truediv", "floordiv"):
+        op, five = getattr(operator, name), timedelta(hours=5)
+        for count in (2, 5, 168):
+            ours, theirs = hours(count), timedelta(hours=count)
+            assert f.lit(op(ours, length)).value == f.lit(op(theirs, five)).value, name
+            # A timedelta on the left of a division takes any int as a plain number.
+            if name not in ("mod", "truediv", "floordiv"):
+                assert f.lit(op(length, ours)).value == f.lit(op(five, theirs)).value, name
+    assert f.count().over(days(1) + length) == f.count().over(hours(29))
+    assert replace(view(), ttl=length).ttl == hours(5)
+    assert value(days(100) + length > IDLE)
+
+
+def test_a_duration_moves_a_time() -> None:
+    """Whatever the resolution of the time is."""
+    assert NOW - days(7) == days(-7) + NOW == NOW - timedelta(7)
+    for unit in ("D", "s", "us", "ns"):
+        assert np.datetime64("2025-01-01", unit) + days(1) == np.datetime64("2025-01-02")
+
+
+@pytest.mark.parametrize("length", [np.timedelta64(1, "M"), np.timedelta64("NaT", "s")])
+def test_a_timedelta_without_a_fixed_length_is_refused(length: Any) -> None:
+    """Wherever it stands."""
+    for use in (f.lit, f.count().over, days(1).__add__):
+        with pytest.raises(DefinitionError, match="no fixed length"):
+            use(length)
