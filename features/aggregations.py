@@ -6,7 +6,7 @@ import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Any
+from typing import Any, Never
 
 from tondo.features.checks import BareNumber, checked_duration, is_round_in_another_unit
 from tondo.features.dtypes import DType, is_list
@@ -69,8 +69,10 @@ class Aggregation(ByValue, SuggestsMethods):
             length = BareNumber(length)
         return replace(self, window=plain(length))
 
-    def where(self, condition: Expr) -> Aggregation:
+    def where(self, condition: Expr, *more: Never) -> Aggregation:
         """Aggregates only the events for which the condition is true; null counts as false."""
+        if more:
+            raise DefinitionError("where() takes one condition", "Write where((…) & (…)).")
         if not isinstance(condition, Expr):
             raise DefinitionError(
                 f"where({condition!r}) is not an expression", "Write where(col('x') > 0)."
@@ -78,7 +80,7 @@ class Aggregation(ByValue, SuggestsMethods):
         both = condition if self.condition is None else self.condition & condition
         return replace(self, condition=both)
 
-    def by(self, column: str) -> Aggregation:
+    def by(self, column: str, *more: Never) -> Aggregation:
         """Groups the events by a column; the result is a map with one value for each group."""
         if not isinstance(column, str):
             raise DefinitionError(f"by({column!r}) needs a column name", "Write by('origin').")
@@ -87,12 +89,14 @@ class Aggregation(ByValue, SuggestsMethods):
                 f"{self.kind}() is already grouped by {self.group!r}",
                 "Group by one column. For two, use a column that combines them.",
             )
-        return replace(self, group=column)
+        grouped = replace(self, group=column)
+        return grouped.by(*more) if more else grouped
 
     __add__ = __radd__ = __sub__ = __rsub__ = __mul__ = __rmul__ = refused(*_BY_NAME)
     __truediv__ = __rtruediv__ = __floordiv__ = __mod__ = __neg__ = refused(*_BY_NAME)
     __lt__ = __le__ = __gt__ = __ge__ = __and__ = __or__ = __invert__ = refused(*_BY_NAME)
     __abs__ = __pow__ = __round__ = refused(*_BY_NAME)
+    __rfloordiv__ = __rmod__ = __rpow__ = __rand__ = __ror__ = refused(*_BY_NAME)
 
     def __bool__(self) -> bool:
         # Refusing would break `if aggregation:`, which is a valid test for None.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass, field
+from numbers import Real
 
 import numpy as np
 import numpy.typing as npt
@@ -41,6 +42,7 @@ class Expect(ByValue):
     def __post_init__(self) -> None:
         check_kind("expect=", "rows", self.rows, Mapping)
         for name, condition in self.rows.items():
+            check_kind("expect=", "the name of a rule", name, str)
             check_kind("expect=", f"rows[{name!r}]", condition, Expr)
             if uses_query_time(condition):
                 raise DefinitionError(
@@ -54,7 +56,9 @@ class Expect(ByValue):
                 f"expect=: {self.most} is not a share", "Use 0 to 1, such as 0.01."
             )
         if self.daily is not None and (
-            len(self.daily) < 2 or not 0 <= self.daily[0] <= self.daily[1]
+            len(self.daily) < 2
+            or not all(isinstance(n, Real) for n in self.daily[:2])
+            or not 0 <= self.daily[0] <= self.daily[1]
         ):
             raise DefinitionError(
                 f"expect=: {self.daily} is not a range", "Write daily=(1_000, 50_000)."

@@ -143,6 +143,12 @@ class Source(ByValue):
 
     def __post_init__(self) -> None:
         checked_name("source", self.name)
+        for option in ("event_time", "available_at", "sequence", "before_image", "bucket_by"):
+            if isinstance(getattr(self, option), list | set | dict | Expr):
+                raise DefinitionError(
+                    f"source {self.name!r}: {option}= takes the name of one column",
+                    f"Write {option}='some_column'.",
+                )
         self._set_table()
         self._set_stream()
         set_fields(

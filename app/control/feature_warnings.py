@@ -6,23 +6,17 @@ import math
 import re
 from collections.abc import Iterable, Iterator
 
+from tondo.app.control.dead_conditions import CALENDAR_PARTS, dead_conditions
 from tondo.app.control.resources import Resource
 from tondo.features.aggregations import Aggregation
 from tondo.features.definitions import Feature, FeatureView, RequestView, Source
 from tondo.features.durations import duration
 from tondo.features.expecting import Expect
-from tondo.features.language.expressions import Call, Expr, Lit, walk
+from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 
 _COMPARISONS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})
 _CONDITIONS = _COMPARISONS | {"and", "or", "not", "is_null", "contains", "starts_with", "ends_with"}
-_CALENDAR = {
-    "weekday": range(7),
-    "month": range(1, 13),
-    "day": range(1, 32),
-    "hour": range(24),
-    "minute": range(60),
-    "second": range(60),
-}
+_NULL_WITH_NULL = _COMPARISONS | {"add", "sub", "mul", "div", "floordiv", "mod", "clip"}
 _PATTERN = re.compile(r"^\^\w|\w\$$|\.\*|\\[dws]|\w\|\w|^%\w+%$")
 _FORMATTED = re.compile(r"(Col|Ref)\(name=")
 
@@ -33,11 +27,28 @@ def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
         definition = resource.definition
         if isinstance(definition, FeatureView | RequestView):
             for name, feature in definition.features.items():
-                yield from (f"{resource.address}: {name} {text}" for text in _problems(feature))
+                yield from (
+                    f"{resource.address}: {name} {text}" for text in feature_problems(feature)
+                )
+        if isinstance(definition, FeatureView):
+            yield from (f"{resource.address}: {text}" for text in _counted_flags(definition))
         yield from (f"{resource.address}: {text}" for text in _option_problems(definition))
 
 
+def _counted_flags(view: FeatureView) -> Iterator[str]:
+    columns = view.source.schema or {}
+    for name, feature in view.aggregations.items():
+        flag, is_count = feature.of, feature.kind == "count" and feature.condition is None
+        if is_count and isinstance(flag, Col) and columns.get(flag.name) == "bool":
+            yield (
+                f"{name} also counts the events in which {flag.name} is false. Write "
+                f"count().where(col({flag.name!r})), or add .is_not_null() to that column for both."
+            )
+
+
 def _option_problems(definition: object) -> Iterator[str]:
+    for option, need in _ignored_options(definition):
+        yield f"{option} has no effect without {need}. Add that, or remove {option}."
     if isinstance(definition, FeatureView) and (ttl := definition.ttl) is not None:
         windows = [each.window or 0 for each in definition.aggregations.values()]
         if windows and all(windows) and ttl < max(windows):
@@ -52,10 +63,25 @@ def _option_problems(definition: object) -> Iterator[str]:
                 "count. Write True or False."
             )
         for name, rule in expect.rows.items():
-            yield from (f"the rule {name!r} {text}" for text in _problems(rule))
+            yield from (f"the rule {name!r} {text}" for text in feature_problems(rule))
 
 
-def _problems(feature: Feature) -> Iterator[str]:
+def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
+    """The options that are set but have no effect, each with what it would need."""
+    if isinstance(definition, FeatureView):
+        if definition.hop and not any(each.window for each in definition.aggregations.values()):
+            yield "hop=", "a window, such as .over(days(7))"
+    elif isinstance(definition, Source) and definition.stream is None:
+        if definition.lateness is not None and definition.available_at == definition.event_time:
+            yield "lateness=", "available_at= or stream="
+        if definition.partitions > 1:
+            yield "partitions=", "stream="
+        if definition.topic is not None:
+            yield "topic=", "stream="
+
+
+def feature_problems(feature: Feature) -> Iterator[str]:
+    """The warnings about a feature or other expression; each continues its name."""
     if isinstance(feature, Aggregation):
         if (
             feature.kind == "count"
@@ -70,7 +96,8 @@ def _problems(feature: Feature) -> Iterator[str]:
     else:
         expressions = (feature,)
     nodes = (node for expr in expressions for node in walk(expr))
-    yield from dict.fromkeys(text for node in nodes for text in _node_problems(node))
+    problems = [text for node in nodes for text in _node_problems(node)]
+    yield from dict.fromkeys(problems or (t for expr in expressions for t in dead_conditions(expr)))
 
 
 def _node_problems(node: Expr) -> Iterator[str]:
@@ -92,9 +119,17 @@ def _node_problems(node: Expr) -> Iterator[str]:
             "compares with NaN, which equals nothing. Use is_null() for missing values, and "
             "x != x for NaN."
         )
+    if node.op in _NULL_WITH_NULL and None in constants:
+        yield "computes with None, which always gives null. To test for null, use is_null()."
+    conditions = {"if": node.args[:1], "and": node.args, "or": node.args}.get(node.op, ())
+    for value in (c.value for c in conditions if isinstance(c, Lit) and c.dtype == "bool"):
+        yield (
+            f"has the constant {value} as a condition. Python evaluates `x is None`, 'a' == 'b' "
+            "and count() == 0 itself: write x.is_null(), col('a') == 'b' or ref('name') == 0."
+        )
     part = node.args[0]
-    if node.op in ("eq", "ne", "is_in") and isinstance(part, Call) and part.op in _CALENDAR:
-        values = _CALENDAR[part.op]
+    if node.op in ("eq", "ne", "is_in") and isinstance(part, Call) and part.op in CALENDAR_PARTS:
+        values = CALENDAR_PARTS[part.op]
         for constant in (each for each in constants if each not in values):
             yield (
                 f"compares {part.op}() with {constant!r}, but it is always from {values[0]} to "

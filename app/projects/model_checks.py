@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from tondo.app.control.feature_warnings import feature_problems
 from tondo.app.control.resources import Resource
 from tondo.app.control.unit_warnings import UnitCheck
 from tondo.app.errors import BadInput, DefinitionError
@@ -38,7 +39,7 @@ def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
 
 
 def unit_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) -> Iterator[str]:
-    """The warnings about units in the labels, row conditions and columns of models."""
+    """The warnings about units and conditions in the labels, row filters and columns of models."""
     if not models:
         return
     check = UnitCheck((), resources)
@@ -51,3 +52,5 @@ def unit_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) 
         schema = spine.table.schema if isinstance(spine.table, Source) else schemas.get(spine.table)
         yield from check.expression_warnings(address, expressions, schema or {})
         yield from check.expression_warnings(address, model.columns or {}, {})
+        for name, expr in (*expressions.items(), *(model.columns or {}).items()):
+            yield from (f"{address}: {name} {text}" for text in feature_problems(expr))

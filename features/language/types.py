@@ -157,7 +157,9 @@ def _clip(expr: Call, args: tuple[Typed, ...]) -> Typed:
     if dtype not in ("int", "float", "time"):
         raise _refuse(expr.op, (dtype,), "numbers or times")
     low, high = expr.args[1:]
-    if isinstance(low, Lit) and isinstance(high, Lit) and low.value > high.value:  # type: ignore[operator]
+    if not (isinstance(low, Lit) and isinstance(high, Lit)) or None in (low.value, high.value):
+        return Typed(expr, dtype, args)
+    if low.value > high.value:  # type: ignore[operator]
         raise DefinitionError(
             f"clip({low.value!r}, {high.value!r}): the lower bound is above the upper one",
             "Swap them.",

@@ -1,0 +1,110 @@
+"""Finds conditions that have the same result whatever the data is."""
+
+from __future__ import annotations
+
+import math
+import operator
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+from tondo.app.control.feature_text import written
+from tondo.features.frozen import structure
+from tondo.features.language.expressions import Call, Expr, Lit
+
+CALENDAR_PARTS = {
+    "weekday": range(7),
+    "month": range(1, 13),
+    "day": range(1, 32),
+    "hour": range(24),
+    "minute": range(60),
+    "second": range(60),
+}
+_ORDERINGS = ("lt", "le", "gt", "ge")
+_Outcome = tuple[Expr, bool]
+"""A condition, and the result that it should have."""
+
+
+def dead_conditions(expr: Expr) -> Iterator[str]:
+    """Warnings about the innermost such conditions; each continues a feature's name."""
+    if not isinstance(expr, Call):
+        return
+    if inner := [text for arg in expr.args for text in dead_conditions(arg)]:
+        yield from inner
+    elif expr.op == "and" and not can_hold([(expr, True)]):
+        yield (
+            f"has the condition {written(expr)}, which is never true: & and a second where() "
+            "require both parts. For either of them, use | or is_in([…])."
+        )
+    elif expr.op == "or" and not can_hold([(expr, False)]):
+        yield f"has the condition {written(expr)}, which is never false. To require both, use &."
+    elif expr.op in _ORDERINGS and not can_hold([(expr, True)]):
+        for values in filter(None, map(_range_of, expr.args)):
+            yield (
+                f"has the condition {written(expr)}, which is never true: the value is always "
+                f"from {values[0]} to {values[-1]}."
+            )
+    elif expr.op == "if":
+        yield from _unreachable_cases(expr)
+
+
+def _unreachable_cases(choice: Expr) -> Iterator[str]:
+    earlier: list[_Outcome] = []
+    while isinstance(choice, Call) and choice.op == "if":
+        condition, _, choice = choice.args
+        if can_hold([(condition, True)]) and not can_hold([*earlier, (condition, True)]):
+            yield (
+                f"never reaches the case {written(condition)}, because the first true condition "
+                "wins. Put the narrower condition first."
+            )
+        if len(condition.names()) == 1:  # with more, it may be null rather than false
+            earlier.append((condition, False))
+
+
+def can_hold(outcomes: Iterable[_Outcome]) -> bool:
+    """False if no values give the conditions these results, NaN aside; true if in doubt."""
+    by_subject: dict[Any, tuple[Expr, list[tuple[Call, bool]]]] = {}
+    for call, result in (test for outcome in outcomes for test in _required_tests(*outcome)):
+        subjects = [arg for arg in call.args if not isinstance(arg, Lit)]
+        if len(subjects) == 1:
+            _, tests = by_subject.setdefault(structure(subjects[0]), (subjects[0], []))
+            tests.append((call, result))
+    return all(_has_solution(subject, tests) for subject, tests in by_subject.values())
+
+
+def _required_tests(expr: Expr, result: bool) -> Iterator[tuple[Call, bool]]:
+    """The comparisons whose results follow from that of a condition."""
+    if not isinstance(expr, Call):
+        return
+    if expr.op == "not":
+        yield from _required_tests(expr.args[0], not result)
+    elif expr.op == ("and" if result else "or"):
+        for arg in expr.args:
+            yield from _required_tests(arg, result)
+    elif expr.op in (*_ORDERINGS, "eq", "ne", "is_in"):
+        yield expr, result
+
+
+def _has_solution(subject: Expr, tests: Sequence[tuple[Call, bool]]) -> bool:
+    """Results only change at the constants, so it is enough to try those and their neighbours."""
+    literals = [arg for call, _ in tests for arg in call.args if isinstance(arg, Lit)]
+    constants: list[Any] = [each.value for each in literals]
+    values: Sequence[Any]
+    if len({getattr(each, "unit", None) for each in literals if each.value}) > 1:
+        return True  # a duration may not have been converted yet
+    if all(isinstance(each, str) for each in constants):
+        values = ["", *constants, *(f"{each}\0" for each in constants)]
+    elif all(isinstance(each, int | float) and abs(each) < 2**53 for each in constants):
+        above = (math.nextafter(each, math.inf) for each in constants)
+        values = _range_of(subject) or [-math.inf, *constants, *above]
+    else:
+        return True
+    return any(all(_evaluate(call, value) == result for call, result in tests) for value in values)
+
+
+def _evaluate(call: Call, value: Any) -> bool:
+    first, *others = (arg.value if isinstance(arg, Lit) else value for arg in call.args)
+    return first in others if call.op == "is_in" else getattr(operator, call.op)(first, *others)
+
+
+def _range_of(expr: Expr) -> range | None:
+    return CALENDAR_PARTS.get(expr.op) if isinstance(expr, Call) else None
