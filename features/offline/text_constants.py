@@ -99,7 +99,7 @@ class ConstantCheck:
             table = ColumnReader(source.table, source.columns, partial(self._read, source))
             table = self._tables.setdefault(source, table)
             scope = NameScope(table, self.add_views(joined.views if joined else ()))
-            features = [*view.aggregations.items(), *view.derived]
+            features: list[tuple[str, Feature]] = [*view.aggregations.items(), *view.derived]
             outputs |= self._add_features(view.role, features, scope)
         return outputs
 
