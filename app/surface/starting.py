@@ -54,6 +54,18 @@ def init(
         list[str] | None,
         typer.Option(metavar="COLUMNS", help="Suspected leaks that are known in advance."),
     ] = None,
+    within: Annotated[
+        list[str] | None,
+        typer.Option(metavar="ID=SCOPE", help="Where an id is unique: a column, file, or none."),
+    ] = None,
+    ids: Annotated[
+        list[str] | None,
+        typer.Option("--id", metavar="COLUMNS", help="Numbers that are codes, not quantities."),
+    ] = None,
+    duplicates: Annotated[
+        list[str] | None,
+        typer.Option(metavar="TABLE=ACTION", help="What to do with equal rows: drop or keep."),
+    ] = None,
     written: Any = None,
     answer: Annotated[
         str, typer.Option(metavar="KIND", help="For a label of whole numbers: classes or value.")
@@ -84,11 +96,29 @@ def init(
                 key=key or (),
                 link=link or (),
                 keep=keep or (),
+                within=within or (),
+                ids=ids or (),
+                duplicates=duplicates or (),
                 ask=_ask,
                 answer=answer,
                 blank_is_no=blank_is_no,
             )
-        elif more or predict or ahead or time or key or link or keep or answer or blank_is_no:
+        elif any(
+            (
+                more,
+                predict,
+                ahead,
+                time,
+                key,
+                link,
+                keep,
+                within,
+                ids,
+                duplicates,
+                answer,
+                blank_is_no,
+            )
+        ):
             raise BadInput("there is no data to learn from", "Name your files with --data.")
         else:
             make_project(folder, template, datetime.now(UTC))

@@ -15,6 +15,7 @@ from tondo.app.projects.draft.horizons import Separation, named_horizon, separat
 from tondo.app.projects.draft.ids import as_key, is_category, is_named_id
 from tondo.app.projects.draft.inputs import drop_determining, usable_columns, without_totals
 from tondo.app.projects.draft.key_names import names_a_person, says_id
+from tondo.app.projects.draft.key_warnings import distant_subject_notes, reused_id_notes
 from tondo.app.projects.draft.leaks import Evidence
 from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.links import find_links, with_key_types
@@ -33,7 +34,9 @@ from tondo.app.projects.draft.split_notes import (
 from tondo.app.projects.draft.splitting import Subject, find_subject, row_identity
 from tondo.app.projects.draft.steps import AddTime
 from tondo.app.projects.draft.tables import SERIES, Table
+from tondo.app.projects.draft.tenants import Tenants
 from tondo.app.projects.draft.time_option import TimeChoice
+from tondo.app.projects.draft.unnamed_keys import code_assumptions, unnamed_keys
 from tondo.app.projects.draft.unused import link_notes, unused_tables
 from tondo.app.projects.draft.views import Facts, History, usual_window
 
@@ -101,7 +104,11 @@ def choose(
     """
     name, label = predicted
     links = find_links(tables, predicted, guidance)
-    key = [(name, column) for column in guidance.key]
+    # In a forecast, --key store,item names a series, and says nothing about how items are numbered.
+    tenants = Tenants(tables, links, predicted, replace(guidance, key=()) if ahead else guidance)
+    key_notes = unnamed_keys(tables, links, predicted, guidance)
+    key = [*((name, column) for column in guidance.key), *guidance.ids, *key_notes]
+    key += [(t, column) for t, each in links.tenants for column in links.whole_key(t, each)]
     tables, retyped = with_key_types(tables, links, key, predicted)
     routes = find_routes(tables, name, links, {*links.columns(), *key})
     for table, change in retyped.items():
@@ -116,6 +123,9 @@ def choose(
             f"{name} has no time, so nothing can be predicted ahead", "Leave out --ahead."
         )
     screening = Screening(name, Evidence(outcome), guidance, routes.origins)
+    for note in (*tenants.notes, *key_notes.values(), *reused_id_notes(tables, links)):
+        screening.note(note)
+    whole_keys = {column: links.whole_key(name, column) for column in main.columns}
     others = [column for column in main.columns if column not in (label, time)]
     ids = {
         column
@@ -126,6 +136,7 @@ def choose(
     subject: Subject | None = None
     if ahead:
         series = series_key(main, others, time, ids, guidance)
+        series = _with_tenants(series, whole_keys)
         screening.note(_series_note(main, series, time))
         if not series:
             main, series = main.as_one_series(), (SERIES,)
@@ -133,12 +144,15 @@ def choose(
         ids |= set(series)
     else:
         candidates = [column for column in others if not screening.keeps(name, column)]
-        subject = find_subject(main, outcome, candidates, ids, guidance.key)
+        subject = find_subject(
+            main, outcome, candidates, {n: whole_keys[n] for n in ids}, guidance.key
+        )
         ids |= set(subject.key if subject else ())
-    columns = usable_columns(main, others, time, ids, screening, has_same_row=not ahead)
+    id_keys = {column: links.whole_key(name, column) for column in ids}
+    columns = usable_columns(main, others, time, id_keys, screening, has_same_row=not ahead)
     totals = LifetimeTotals(main, time, outcome, routes)
     if not ahead:
-        columns = without_totals(main, columns, ids, routes, totals, screening)
+        columns = without_totals(main, columns, id_keys, routes, totals, screening)
     possible = _with_possible_ids(routes, main, columns, ids)
     related = Related(main, times, possible, screening, totals)
     facts = related.facts
@@ -147,9 +161,10 @@ def choose(
     else:
         columns, facts = drop_determining(main, time, columns, ids, related, screening)
         facts = [*related.with_own_sources(facts)]
-        own = _entities(main, columns, ids, subject) if time else []
-        if time and guidance.key and guidance.key not in own and not is_unique(main, guidance.key):
-            own.append(guidance.key)
+        own = _entities(main, columns, id_keys, subject) if time else []
+        named = _with_tenants(guidance.key, id_keys)
+        if time and named and named not in own and not is_unique(main, named):
+            own.append(named)
     time_parts = {n for step in main.steps if isinstance(step, AddTime) for _, n in step.parts}
     quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
     # The past of the outcome itself, unless that looks further ahead than the forecast.
@@ -161,6 +176,7 @@ def choose(
     views: list[History | Facts] = [*histories, *facts]
     keys = {column for view in views for column in view.columns}
     described = {column for view in facts for column in view.columns}
+    described |= {column for column, whole in whole_keys.items() if whole[1:]}  # ambiguous alone
     if ahead:  # of the row itself, only what the user says is planned that early
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
         _note_unplanned(main, [n for n in columns if n not in inputs], ids, histories, screening)
@@ -190,7 +206,10 @@ def choose(
             assumptions.append(
                 label_assumption(label, time, separation.gap, subjects, is_feature=reads_label)
             )
-    for note in split_notes:
+    alone = {view.columns for view in views}
+    assumptions += [text for column, text in tenants.assumptions.items() if (column,) in alone]
+    assumptions += code_assumptions(views, routes, screening, guidance)
+    for note in (*split_notes, *distant_subject_notes(main, outcome, facts, by)):
         screening.note(note)
     for column in inputs:
         if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
@@ -204,7 +223,7 @@ def choose(
     if not (inputs or keys):
         raise _nothing_to_learn(main, outcome, screening, unused)
     require_links(guidance, routes, unused)
-    require_key(guidance, by, views)
+    require_key(guidance, _with_tenants(guidance.key, whole_keys), by, views)
     require_kept(guidance, [(name, column) for column in inputs], views, screening, unused)
     choices = Choices(
         main,
@@ -269,21 +288,21 @@ def _note_unplanned(
         screening.leave_out(main.name, name, "it is an id" if name in ids else why + hint)
 
 
+def _with_tenants(key: Sequence[str], whole_keys: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(part for name in key for part in whole_keys.get(name, (name,))))
+
+
 def _entities(
-    main: Table, columns: Sequence[str], ids: Collection[str], subject: Subject | None
+    main: Table, columns: Sequence[str], ids: Mapping[str, tuple[str, ...]], subject: Subject | None
 ) -> list[tuple[str, ...]]:
     """The keys of whatever several rows of the table are about, such as a customer."""
-    about = [
-        main.columns[name]
-        for name in columns
-        if name in ids
-        and 1 < main.columns[name].distinct <= main.columns[name].known / _FEWEST_EVENTS
-    ]
-    about.sort(key=lambda column: -column.distinct)
-    keys = [(column.name,) for column in about[:_MOST_HISTORIES]]
-    if subject and count_groups(key_codes(main, subject.key)) <= main.rows / _FEWEST_EVENTS:
-        return list(dict.fromkeys([*keys, subject.key]))
-    return list(keys)
+    sizes = {name: count_groups(key_codes(main, ids[name])) for name in columns if name in ids}
+    about = [n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _FEWEST_EVENTS]
+    keys = [ids[name] for name in sorted(about, key=lambda name: -sizes[name])[:_MOST_HISTORIES]]
+    key = _with_tenants(subject.key if subject else (), ids)
+    if key and count_groups(key_codes(main, key)) <= main.rows / _FEWEST_EVENTS:
+        return list(dict.fromkeys([*keys, key]))
+    return keys
 
 
 def _own_histories(

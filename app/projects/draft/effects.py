@@ -40,9 +40,15 @@ def require_links(guidance: Guidance, routes: Routes, unused: Mapping[str, str])
         )
 
 
-def require_key(guidance: Guidance, by: Sequence[str], views: Sequence[History | Facts]) -> None:
-    """Raises BadInput unless the named key splits the rows or is the key of a view."""
-    if guidance.key and set(guidance.key) not in [set(by), *(set(v.columns) for v in views)]:
+def require_key(
+    guidance: Guidance,
+    whole_key: Sequence[str],
+    by: Sequence[str],
+    views: Sequence[History | Facts],
+) -> None:
+    """Raises BadInput unless the named key splits the rows or, with its tenant, keys a view."""
+    has_view = any(set(view.columns) == set(whole_key) for view in views)
+    if guidance.key and set(guidance.key) != set(by) and not has_view:
         raise BadInput(
             f"--key {','.join(guidance.key)} would have no effect, because no two rows share it",
             "Name who or what several rows are about, or leave out --key.",

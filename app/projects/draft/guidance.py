@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.column_names import find_column
@@ -14,6 +14,8 @@ Ask = Callable[[str, Sequence[str]], str]
 """Asks the user to choose one of the answers; returns "" if there is no terminal."""
 ColumnName = tuple[str, str]
 """The names of a table and of one of its columns."""
+FILE = "<file>"
+"""The scope of an id that starts again in each file."""
 
 
 def no_answer(question: str, answers: Sequence[str]) -> str:
@@ -27,6 +29,8 @@ class Guidance:
 
     ``key`` has columns of the table to learn from. ``unlinked`` columns must not be linked. In
     ``keep``, an empty column name stands for the rows of a table. ``answer`` is ``--answer``.
+    ``within`` maps an id to the column in which it is unique, to ``FILE``, or to "" if it is the
+    same everywhere. ``ids`` is ``--id``, and ``drops_duplicates`` is ``--duplicates`` by table.
     """
 
     key: tuple[str, ...] = ()
@@ -35,10 +39,18 @@ class Guidance:
     keep: frozenset[ColumnName] = frozenset()
     ask: Ask = no_answer
     answer: str = ""
+    within: Mapping[ColumnName, str] = field(default_factory=dict)
+    ids: frozenset[ColumnName] = frozenset()
+    drops_duplicates: Mapping[str, bool] = field(default_factory=dict)
+
+    def decides(self, question: str) -> bool | None:
+        """The user's yes or no; None without an answer."""
+        answer = self.ask(question, ("yes", "no")).casefold()
+        return {"yes": True, "y": True, "no": False, "n": False}.get(answer)
 
     def confirms(self, question: str) -> bool:
         """Whether the user answers yes; false without a terminal."""
-        return self.ask(question, ("yes", "no")).casefold() in ("yes", "y")
+        return bool(self.decides(question))
 
 
 def read_guidance(
@@ -54,18 +66,7 @@ def read_guidance(
     main = next(table for table in tables if table.name == predicted[0])
 
     def find(spelling: str, option: str, among: Sequence[Table]) -> ColumnName:
-        table, column = _find_column(among, main, spelling, option)
-        if (table.name, column.name) == predicted:
-            raise BadInput(
-                f"{option} names {column.name}, which is the column to predict",
-                f"Name another column with {option}.",
-            )
-        if option != "--keep" and not (column.is_key or has_whole_numbers(column)):
-            raise BadInput(
-                f"{table.name}.{column.name} cannot be a key, because its type is {column.dtype}",
-                f"Name a column of integers or text with {option}.",
-            )
-        return table.name, column.name
+        return find_option_column(among, predicted, spelling, option)
 
     links: list[tuple[ColumnName, ColumnName]] = []
     unlinked: set[ColumnName] = set()
@@ -94,27 +95,46 @@ def read_guidance(
         )
     whole = {table.name for table in tables if table is not main} - set(main.columns)
     return Guidance(
-        key=tuple(dict.fromkeys(find(name, "--key", [main])[1] for name in _listed(key))),
+        key=tuple(dict.fromkeys(find(name, "--key", [main])[1] for name in listed(key))),
         links=tuple(links),
         unlinked=frozenset(unlinked),
         keep=frozenset(
-            (name, "") if name in whole else find(name, "--keep", tables) for name in _listed(keep)
+            (name, "") if name in whole else find(name, "--keep", tables) for name in listed(keep)
         ),
         ask=ask,
     )
 
 
-def _listed(options: Sequence[str]) -> list[str]:
+def find_option_column(
+    tables: Sequence[Table], predicted: ColumnName, spelling: str, option: str
+) -> ColumnName:
+    """The column that an option names. Raises BadInput if the option cannot apply to it."""
+    table, column = _find_column(tables, predicted[0], spelling, option)
+    if (table.name, column.name) == predicted:
+        raise BadInput(
+            f"{option} names {column.name}, which is the column to predict",
+            f"Name another column with {option}.",
+        )
+    if option != "--keep" and not (column.is_key or has_whole_numbers(column)):
+        raise BadInput(
+            f"{table.name}.{column.name} cannot be a key, because its type is {column.dtype}",
+            f"Name a column of integers or text with {option}.",
+        )
+    return table.name, column.name
+
+
+def listed(options: Sequence[str]) -> list[str]:
+    """The names in options that may each have several, separated by commas."""
     return [name.strip() for text in options for name in text.split(",") if name.strip()]
 
 
 def _find_column(
-    tables: Sequence[Table], main: Table, spelling: str, option: str
+    tables: Sequence[Table], main: str, spelling: str, option: str
 ) -> tuple[Table, Column]:
     """A name that several tables have means the column of the table to learn from."""
-    if any(table is main for table in tables):
+    if first := [table for table in tables if table.name == main]:
         try:
-            return find_column([main], spelling, option)
+            return find_column(first, spelling, option)
         except BadInput:
             pass
     return find_column(tables, spelling, option)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 import pyarrow as pa
@@ -27,19 +27,20 @@ def usable_columns(
     table: Table,
     names: Sequence[str],
     time: str,
-    ids: Collection[str],
+    ids: Mapping[str, tuple[str, ...]],
     screening: Screening,
     *,
     has_same_row: bool,
 ) -> list[str]:
     """Those of the columns that say something, and that do not give the outcome away alone.
 
+    ``ids`` maps each id to its whole key, which may include a tenant.
     ``has_same_row`` says that the model reads values of the row that it predicts.
     """
     outcome = screening.evidence.outcome
-    repeated = [name for name in names if name in ids and not is_unique(table, [name])]
+    repeated = [name for name in names if name in ids and not is_unique(table, ids[name])]
     groups = {
-        name: GroupOutcomes(outcome, [table.columns[name]])
+        name: GroupOutcomes(outcome, [table.columns[each] for each in ids[name]])
         for name in (repeated[:_MOST_GROUPINGS] if has_same_row else ())
     }
     usable = []
@@ -61,13 +62,15 @@ def usable_columns(
 def without_totals(
     table: Table,
     names: Sequence[str],
-    ids: Collection[str],
+    ids: Mapping[str, tuple[str, ...]],
     routes: Routes,
     totals: LifetimeTotals,
     screening: Screening,
 ) -> list[str]:
     """The columns without lifetime totals, such as those that an export has joined to each row."""
-    repeated = [(name,) for name in table.columns if name in ids and not is_unique(table, [name])]
+    repeated = [
+        ids[name] for name in table.columns if name in ids and not is_unique(table, ids[name])
+    ]
     linked = [join.columns for joins in routes.joins.values() for join in joins]
     keys = dict.fromkeys([*repeated[:_MOST_GROUPINGS], *linked])
 

@@ -90,6 +90,11 @@ def table_stems(name: str) -> frozenset[str]:
     return frozenset(stems | {re.sub(r"^(dim|fact|tbl)(?=....)", "", each) for each in stems})
 
 
+def is_own_key(name: str, table: str) -> bool:
+    """Whether a key names what its table lists, as id or customer_id does in customers."""
+    return stem(name) in {"", *table_stems(table)}
+
+
 def has_role(name: str, target: str) -> bool:
     """Whether a name is a stem with a role, as ``home_team_id`` and ``team_2`` are for ``team``."""
     words = [singular(word.rstrip("0123456789")) for word in _split(name)[0]]
@@ -99,6 +104,7 @@ def has_role(name: str, target: str) -> bool:
 
 def says_id(name: str) -> bool:
     """Whether a name clearly is that of an identifier or a code."""
+    name = name.removesuffix("_prefix")  # part of a code is a code
     return _split(name)[1] in (*_IDS, "code") or name.split("_")[-1] in _CODES
 
 

@@ -72,7 +72,8 @@ class Links:
     ``possible`` links have too little evidence. ``mismatched`` has links whose names fit but whose
     values do not, with the reasons. ``named`` links are the user's. ``apart`` are the tables that
     have other rows of the table to learn from, and are never linked. ``parallel`` links may exist
-    beside that of another column to the same key, which they map to.
+    beside that of another column to the same key, which they map to. The user has ``denied`` some
+    possible links. ``tenants`` maps a key to the column of its table within which it is unique.
     """
 
     certain: list[Link] = field(default_factory=list)
@@ -81,6 +82,19 @@ class Links:
     named: list[Link] = field(default_factory=list)
     apart: set[str] = field(default_factory=set)
     parallel: dict[Link, str] = field(default_factory=dict)
+    denied: list[Link] = field(default_factory=list)
+    tenants: dict[ColumnName, str] = field(default_factory=dict)
+
+    def whole_key(self, table: str, name: str) -> tuple[str, ...]:
+        """A key's column, after that of its tenant if it has one."""
+        return (self.tenants[table, name], name) if (table, name) in self.tenants else (name,)
+
+    def same_keys(self, column: ColumnName) -> tuple[ColumnName, ...]:
+        """The column and all that a chain of links connects with it, sorted."""
+        ends, reached = [pair for link in self.certain for pair in _both_ways(link)], {column}
+        while more := {b for a, b in ends if a in reached} - reached:
+            reached |= more
+        return tuple(sorted(reached))
 
     def named_between(self, table: str, other: str) -> list[tuple[str, str]]:
         """Like ``between``, for the links that the user named."""
@@ -185,6 +199,16 @@ class _Key:
         """About which share of its distinct values the other column has."""
         return sum(text in other.texts for text in self.some_texts) / len(self.some_texts)
 
+    def spans(self, other: _Key) -> bool:
+        """Whether its many numbers all are the other's, from about the first to about the last.
+
+        A foreign key that is mostly empty has few of the keys, but from their whole range.
+        """
+        if {self.column.dtype, other.column.dtype} != {"int"} or len(self.values) < _MANY_VALUES:
+            return False
+        ours, theirs = (np.ptp(np.asarray(key.values, np.float64)) for key in (self, other))
+        return bool(ours >= _NEARLY_ALL * theirs) and self.share_in(other) == 1
+
     def overlap(self, other: _Key) -> float:
         """The share of the values of the column with fewer of them that both have."""
         few, many = sorted((self, other), key=lambda key: len(key.values))
@@ -232,8 +256,9 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
     for link in links.possible:
         reached = links.reachable(predicted[0])
         is_open = link.is_likely and link.source not in links.columns()
-        if (len(link.tables & reached) == 1 or is_open) and guidance.confirms(_question(link)):
-            links.certain.append(link)
+        is_useful = len(link.tables & reached) == 1 or is_open
+        if is_useful and (answer := guidance.decides(_question(link))) is not None:
+            (links.certain if answer else links.denied).append(link)
     for link, other_column in _parallel_links(candidates, links).items():
         was_asked = link in links.possible and links.possible[links.possible.index(link)].is_likely
         if not was_asked and guidance.confirms(_question(link)):
@@ -451,6 +476,9 @@ def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -
                 links.certain.append(link)  # one table in two files
             else:
                 possible.append((share - 1, link))
+        elif (source.column.values.null_count or target.is_serial) and source.spans(target):
+            rank = source.is_named + target.share_in(source)
+            possible.append((rank, replace(link, is_likely=True)))
         elif is_text or source.is_named or target.share_in(source) >= _MOST:
             covered = target.share_in(source)
             is_likely = covered >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES

@@ -64,6 +64,25 @@ def count_groups(codes: Ints) -> int:
     return int(codes.max(initial=-1)) + 1
 
 
+def combined(*codes: Ints) -> Ints:
+    """Numbers the distinct combinations of codes from 0."""
+    return group_codes([pa.array(each) for each in codes])
+
+
+def count_pairs(codes: Ints) -> int:
+    """The number of pairs of rows with the same code, which must not be negative."""
+    counts = np.bincount(codes)
+    return int((counts * (counts - 1) // 2).sum())
+
+
+def ranks_in_groups(codes: Ints) -> Ints:
+    """For each row, the number of earlier rows with the same code."""
+    order = np.argsort(codes, kind="stable")
+    ranks = np.empty_like(order)
+    ranks[order] = np.arange(len(order)) - np.searchsorted(codes[order], codes[order])
+    return ranks
+
+
 def is_unique(table: Table, names: Sequence[str]) -> bool:
     """Whether no two rows have the same values in these columns; nulls do not count."""
     if len(names) == 1:

@@ -18,6 +18,7 @@ from tondo.app.projects.draft.steps import (
     AddTimeOfDay,
     AddUp,
     Cast,
+    DropDuplicates,
     DropLater,
     LookUp,
     MarkFilled,
@@ -58,6 +59,8 @@ class PrepareFile:
         self._lines.append(_enclose("return {", results, "}"))
         if self._called & {"look_up", "drop_later"}:
             self._called.add("matching_rows")
+        if "read_each" in self._called:
+            self._called |= {"cast", "file_label", "prefix_ids"}
         script = _SCRIPT.format(
             **{n: line if "add_time" in self._called else "" for n, line in _TIME_IMPORTS.items()},
             inputs=", ".join(table.name for table in self.inputs),
@@ -81,11 +84,16 @@ class PrepareFile:
     def _call(self, step: Step) -> tuple[str, str, list[str]]:
         """The function for a step, a suffix for its result's name, and its further arguments."""
         match step:
-            case Read(name):
+            case Read(name, same, per_file):
                 table = self._originals[name]
                 self.inputs.append(table)
                 options = [text.replace("\n    ", "\n") for text in reading_options(table)]
-                return "read", "", [literal(name), _dict("schema", table.schema()), *options]
+                lists = {"same": same, "per_file": per_file}
+                options[:0] = [_list(option, names) for option, names in lists.items() if names]
+                arguments = [literal(name), _dict("schema", table.schema()), *options]
+                return "read_each" if same or per_file else "read", "", arguments
+            case DropDuplicates(names):
+                return "drop_duplicates", "_distinct", [_list("columns", names)]
             case Cast(column, dtype):
                 return "cast", "_typed", [literal(column), literal(dtype)]
             case AddConstant(column):
@@ -114,6 +122,10 @@ class PrepareFile:
 
 def _keywords(**arguments: str) -> list[str]:
     return [f"{name}={literal(value)}" for name, value in arguments.items()]
+
+
+def _list(name: str, items: Sequence[str]) -> str:
+    return _enclose(f"{name}=[", map(literal, items), "]")
 
 
 def _dict(name: str, entries: Mapping[str, str | tuple[str, ...]]) -> str:

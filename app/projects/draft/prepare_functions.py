@@ -20,6 +20,74 @@ def read(folder: Path, name: str, schema: dict[str, Any], **options: Any) -> pa.
     return read_table(paths, schema, **options)
 
 
+def read_each(
+    folder: Path,
+    name: str,
+    schema: dict[str, Any],
+    same: list[str] | None = None,
+    per_file: list[str] | None = None,
+    **options: Any,
+) -> pa.Table:
+    """Reads the files in the folder NAME one by one.
+
+    The ids in `per_file` start again in each file, so they get its name as a prefix. A row is
+    dropped if a later file has one that is equal in the columns `same`.
+    """
+    paths = sorted([*folder.glob(f"{name}.*"), *folder.glob(f"{name}/**/*.*")])
+    paths = [path for path in paths if path.is_file() and path.name[0] not in "._~"]
+    if not paths:
+        raise SystemExit(f"{folder} has no file or folder for the table {name}.")
+    seen: set[tuple[str, int]] = set()
+    parts = []
+    for path in reversed(paths):
+        try:
+            table = read_table([path], schema, **options)
+        except pa.ArrowInvalid as error:
+            if "at least one table" in str(error):  # the file has no rows
+                continue
+            raise
+        for column in per_file or ():
+            table = prefix_ids(table, column, file_label(path.relative_to(folder), name))
+        if not same:
+            parts.append(table)
+            continue
+        counts: dict[str, int] = {}
+        is_new = []
+        for row in map(repr, zip(*(table[column].to_pylist() for column in same), strict=True)):
+            counts[row] = counts.get(row, 0) + 1
+            is_new.append((row, counts[row]) not in seen)
+            seen.add((row, counts[row]))
+        parts.append(table.filter(pa.array(is_new, pa.bool_())))
+    if not parts:
+        raise SystemExit(f"The files of the table {name} have no rows.")
+    return pa.concat_tables(reversed(parts)).combine_chunks()
+
+
+def file_label(path: Path, name: str) -> str:
+    """A path without the table's name and the file type: 2025-01 for orders_2025_01.csv."""
+    while path.suffix[1:2].isalpha():
+        path = path.with_suffix("")
+    words = "".join(c if c.isalnum() else " " for c in str(path).casefold()).split()
+    own = name.split("_")
+    for part in own:  # as in orders2025
+        words = [w.removeprefix(part) if w.removeprefix(part).isdigit() else w for w in words]
+    return "-".join(word for word in words if word not in own)
+
+
+def prefix_ids(table: pa.Table, column: str, prefix: str) -> pa.Table:
+    """Turns ids such as 7 into PREFIX/7."""
+    ids = pc.binary_join_element_wise(prefix, cast(table, column, "str")[column], "/")
+    return table.set_column(table.column_names.index(column), column, ids)
+
+
+def drop_duplicates(table: pa.Table, columns: list[str]) -> pa.Table:
+    """Keeps the first of the rows that are equal in these columns."""
+    first: dict[str, int] = {}
+    for number, row in enumerate(zip(*(table[n].to_pylist() for n in columns), strict=True)):
+        first.setdefault(repr(row), number)
+    return table.take(pa.array(first.values(), pa.int64()))
+
+
 def cast(table: pa.Table, column: str, dtype: str) -> pa.Table:
     """Converts a key to integers or to text."""
     values = table[column]

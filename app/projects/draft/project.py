@@ -14,12 +14,16 @@ from tondo.app.projects.draft.assumptions import HEADING
 from tondo.app.projects.draft.calendar_features import calendar_notes
 from tondo.app.projects.draft.choices import Choices, choose
 from tondo.app.projects.draft.column_names import find_column
+from tondo.app.projects.draft.duplicates import without_duplicates
 from tondo.app.projects.draft.file_names import file_name_notes
 from tondo.app.projects.draft.future_times import future_notes
 from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
+from tondo.app.projects.draft.key_options import with_key_options
 from tondo.app.projects.draft.label_options import with_blanks_as_no
 from tondo.app.projects.draft.outcomes import Outcome, answer_notes
+from tondo.app.projects.draft.overlaps import without_overlap
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
+from tondo.app.projects.draft.restarting_ids import with_ids_per_file
 from tondo.app.projects.draft.sentinels import sentinel_notes
 from tondo.app.projects.draft.source_text import word
 from tondo.app.projects.draft.tables import Table, read_tables
@@ -47,6 +51,9 @@ def draft_project(
     key: str | Sequence[str] = (),
     link: str | Sequence[str] = (),
     keep: str | Sequence[str] = (),
+    within: str | Sequence[str] = (),
+    ids: str | Sequence[str] = (),
+    duplicates: str | Sequence[str] = (),
     ask: Ask = no_answer,
     answer: str = "",
     blank_is_no: bool = False,
@@ -59,6 +66,8 @@ def draft_project(
     with the same keys, as in ``orders.buyer=people.id``. ``keep`` names columns or tables that look
     like leaks but are known in advance. ``answer`` is ``classes`` or ``value``, for a label of
     whole numbers. ``blank_is_no`` is for a label that is either a mark or blank.
+    ``within`` says where an id is unique, as in ``customer_id=store`` or ``order_id=file``. ``ids``
+    names numbers that are not quantities. ``duplicates`` is ``TABLE=drop`` or ``TABLE=keep``.
 
     Raises BadInput or NotFound, and then writes nothing.
     """
@@ -70,7 +79,18 @@ def draft_project(
         tables, predicted, key=_several(key), link=_several(link), keep=_several(keep), ask=ask
     )
     guidance = replace(guidance, answer=answer)
+    guidance = with_key_options(
+        guidance,
+        tables,
+        predicted,
+        within=_several(within),
+        ids=_several(ids),
+        duplicates=_several(duplicates),
+    )
     originals = tables
+    tables = with_ids_per_file(tables, predicted, guidance)
+    tables = [without_overlap(t, guidance, is_main=t.name == main.name) for t in tables]
+    tables = [without_duplicates(table, guidance) for table in tables]
     tables, timing = read_time_options(times, tables, predicted, guidance, is_forecast=ahead > 0)
     tables = [
         with_blanks_as_no(table, label.name, guidance, is_requested=blank_is_no)

@@ -22,7 +22,7 @@ from tondo.app.projects.draft.event_times import (
     latest_flags,
 )
 from tondo.app.projects.draft.ids import is_category
-from tondo.app.projects.draft.key_names import stem, table_stems
+from tondo.app.projects.draft.key_names import is_own_key
 from tondo.app.projects.draft.leaks import GroupOutcomes
 from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.measures import (
@@ -651,7 +651,7 @@ class Related:
 
 def _has_own_key(table: Table, keys: Sequence[str]) -> bool:
     """Whether a table lists the entities themselves, as customers with id or customer_id does."""
-    return len(keys) == 1 and stem(keys[0]) in {"", *table_stems(table.name)}
+    return len(keys) <= 2 and is_own_key(keys[-1], table.name)  # the first may be a tenant
 
 
 def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:

@@ -78,13 +78,13 @@ def find_routes(
     routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
     previous = routes.previous = _previous(routes.tables, main, links)
     joins = {
-        name: _joins(routes.tables[before], routes.tables[name], links.between(before, name))
+        name: _joins(routes.tables[before], routes.tables[name], links)
         for name, before in previous.items()
     }
     for name, before in previous.items():
         for ours, theirs in links.named_between(before, name):
             if not any((ours, theirs) in join.pairs for join in joins[name]):
-                joins[name].append(Join((ours,), (theirs,)))
+                joins[name].append(_join(before, name, (ours, theirs), links))
         routes.followed += [
             ((before, ours), (name, theirs)) for j in joins[name] for ours, theirs in j.pairs
         ]
@@ -129,24 +129,35 @@ def _previous(tables: Mapping[str, Table], main: str, links: Links) -> dict[str,
     return previous
 
 
-def _joins(table: Table, other: Table, pairs: Sequence[tuple[str, str]]) -> list[Join]:
+def _joins(table: Table, other: Table, links: Links) -> list[Join]:
     """The ways to join two tables: by each link, or by several as one composite key."""
-    singles = [Join((ours,), (theirs,)) for ours, theirs in pairs]
+    pairs = links.between(table.name, other.name)
+    singles = [_join(table.name, other.name, pair, links) for pair in pairs]
+    tenants = {join.pairs[0] for join in singles if join.pairs[1:]}
+    singles = [
+        j for j in singles if j.pairs[-1] not in tenants or is_unique(other, j.other_columns)
+    ] or singles
     if unique := [join for join in singles if is_unique(other, join.other_columns)]:
         # Earlier rows of the same customer still are a history, even if each is about one order.
         is_event = time_of_events(other) and is_unique(table, unique[0].columns)
         return singles if is_event else unique
     ours, theirs = (tuple(names) for names in zip(*pairs, strict=True))
     if len(pairs) > 1 and len(set(ours)) == len(set(theirs)) == len(pairs):
-        finest = max(singles, key=lambda join: other.columns[join.other_columns[0]].distinct)
+        finest = max(count_groups(key_codes(other, join.other_columns)) for join in singles)
         groups = count_groups(key_codes(other, theirs))
         matches = matching_rows(columns_of(table, ours), columns_of(other, theirs)) >= 0
-        if groups > other.columns[finest.other_columns[0]].distinct and matches.mean() > _MOSTLY:
+        if groups > finest and matches.mean() > _MOSTLY:
             is_timed = time_of_events(other) and not is_unique(other, theirs)
             return [Join(ours, theirs), *(singles if is_timed else [])]
     own = [join for join in singles if is_unique(table, join.columns)]
     # Without times, the lines of a customer's other orders would include the future.
     return own if own and not time_of_events(other) else singles
+
+
+def _join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
+    """The join by one link, and by its tenant if it has one."""
+    ours, theirs = links.whole_key(table, pair[0]), links.whole_key(other, pair[1])
+    return Join(ours, theirs) if len(ours) == len(theirs) else Join(ours[-1:], theirs[-1:])
 
 
 def _is_lookup(routes: Routes, name: str, other: str, join: Join) -> bool:
@@ -174,7 +185,7 @@ def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lo
             names = [each for each in source.columns if each not in join.other_columns]
         elif not is_unique(other, join.other_columns):
             continue
-        prefix = name if len(joins) == 1 else subject(join.columns[0]) or name
+        prefix = name if len(joins) == 1 else subject(join.columns[-1]) or name
         added: dict[str, str] = {}
         for old in names:
             new = unused_name(f"{prefix}_{old}", {*routes.tables[into].columns, *added})
@@ -206,7 +217,7 @@ def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) ->
         return
     for join in joins:
         upward = Join(join.other_columns, join.columns)
-        prefix = parent if len(joins) == 1 else subject(join.other_columns[0]) or parent
+        prefix = parent if len(joins) == 1 else subject(join.other_columns[-1]) or parent
         wanted = [key for route in routes.joins[parent] for key in route.other_columns]
         is_history = not all(is_unique(above, r.other_columns) for r in routes.joins[parent])
         if is_history and not time_of_events(table) and (time := time_of_events(above)):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -11,7 +11,6 @@ import pyarrow as pa
 from tondo.app.projects.draft.ids import is_category
 from tondo.app.projects.draft.key_names import names_a_person
 from tondo.app.projects.draft.measures import (
-    Ints,
     correlation,
     count_groups,
     group_agreement,
@@ -52,9 +51,16 @@ class Subject:
 
 
 def find_subject(
-    table: Table, outcome: Outcome, columns: Sequence[str], ids: Collection[str], key: Sequence[str]
+    table: Table,
+    outcome: Outcome,
+    columns: Sequence[str],
+    ids: Mapping[str, tuple[str, ...]],
+    key: Sequence[str],
 ) -> Subject | None:
-    """The subject whose rows are most alike, or that of ``key``; None if rows are independent."""
+    """The subject whose rows are most alike, or that of ``key``; None if rows are independent.
+
+    ``ids`` maps each id to its whole key, which may include a tenant.
+    """
     outcomes = replace(outcome, column=_head(outcome.column)).numbers()
     if key:
         codes = key_codes(table, key)[:_SAMPLE]
@@ -64,7 +70,12 @@ def find_subject(
     varied = [c for c in varied if c.distinct >= _FEWEST_GROUPS][: _MEASUREMENTS + 1]
     measurements = {column.name: numbers(column) for column in varied}
     ranks = {}
-    for column, codes in _groupings(heads):
+    for column in _groupings(heads):
+        codes = group_codes(
+            [_head(table.columns[n]).values for n in ids.get(column.name, [column.name])]
+        )
+        if count_groups(codes) > column.known - _FEWEST_REPEATS:
+            continue
         agreement = group_agreement(codes, outcomes)
         is_one = has_one_outcome(agreement, outcome)
         is_id = column.name in ids
@@ -101,11 +112,11 @@ def _head(column: Column) -> Column:
     )
 
 
-def _groupings(columns: Sequence[Column]) -> Iterator[tuple[Column, Ints]]:
+def _groupings(columns: Sequence[Column]) -> Iterator[Column]:
     for column in columns:
         fewest = _FEWEST_PEOPLE if _may_be_people(column) else _FEWEST_GROUPS
         if column.is_key and fewest <= column.distinct <= column.known - _FEWEST_REPEATS:
-            yield column, group_codes([column.values])
+            yield column
 
 
 def has_one_outcome(agreement: float, outcome: Outcome) -> bool:

@@ -9,9 +9,22 @@ Pairs = tuple[tuple[str, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Reads the files of a table. It is always the first step."""
+    """Reads the files of a table. It is always the first step.
+
+    A row is dropped if a later file has one that is equal in the columns ``same``, if any.
+    The ids ``per_file`` get the name of their file as a prefix.
+    """
 
     table: str
+    same: tuple[str, ...] = ()
+    per_file: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class DropDuplicates:
+    """Keeps the first of the rows that are equal in these columns."""
+
+    columns: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +106,7 @@ class AddUp:
 
 Step = (
     Read
+    | DropDuplicates
     | Cast
     | AddConstant
     | AddTime

@@ -84,7 +84,8 @@ class Table:
     times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
     the user what was decided while reading, such as leaving out a row of totals.
     ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
-    ``changes`` says what was added to it before its links were followed.
+    ``changes`` says what was added to it before its links were followed. ``file_rows`` has the
+    number of rows from each of the ``files``.
     """
 
     name: str
@@ -99,6 +100,7 @@ class Table:
     unread_times: Sequence[UnreadTime] = ()
     steps: Steps = ()
     changes: Sequence[str] = ()
+    file_rows: Sequence[int] = ()
 
     @property
     def rows(self) -> int:
@@ -120,14 +122,22 @@ class Table:
         if len(self.files) == 1 and not is_partition(self.files[0].absolute().parent):
             shutil.copyfile(self.files[0], folder / f"{self.name}{''.join(self.files[0].suffixes)}")
             return
+        for path, relative in zip(self.files, self.relative_paths(), strict=True):
+            copy = folder / self.name / relative
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(path, copy)
+
+    def relative_paths(self) -> list[Path]:
+        """The paths of the files below their common folder."""
         paths = [Path(os.path.abspath(path)) for path in self.files]
         root = Path(os.path.commonpath([path.parent for path in paths]))
         while is_partition(root):  # such folders are columns
             root = root.parent
-        for path in paths:
-            copy = folder / self.name / path.relative_to(root)
-            copy.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(path, copy)
+        return [path.relative_to(root) for path in paths]
+
+    def with_note(self, note: str) -> Table:
+        """The table with one more note for the user."""
+        return replace(self, notes=[*self.notes, note])
 
     def as_one_series(self) -> Table:
         """The table with a column that has the same text in all rows.
@@ -209,6 +219,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
         files=[file.path for file in files],
         unread_times=inferred.unread_times,
         steps=(Read(group.name),),
+        file_rows=[len(by_file.get(file.path, ())) for file in files],
     )
 
 

@@ -77,7 +77,8 @@ def read_time_options(
                 f"{usual or 'not filled in often enough'}",
                 "Leave out this option, or remove that column from the file.",
             )
-        if times.setdefault(table.name, name) != name or by_name[table.name].changes:
+        is_changed = not any(by_name[table.name].steps == each.steps for each in tables)
+        if times.setdefault(table.name, name) != name or is_changed:
             raise BadInput(f"--time is given twice for {table.name}", "Leave out one of the two.")
         by_name[table.name] = table
     timeless = frozenset(table for table, name in times.items() if not name)

@@ -42,7 +42,7 @@ def _direct_link(name: str, main: str, links: Links) -> str:
         if link.tables == {name, main}:
             return f". Note that {why}"
     for link in links.possible:
-        if link.tables == {name, main}:
+        if (link.source[0], link.target[0]) == (main, name):
             return f". If {main} refers to it directly, add --link {shlex.quote(str(link))}"
     return ""
 
