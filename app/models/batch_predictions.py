@@ -34,7 +34,7 @@ from tondo.features.offline.outputs import (
     write_tables,
 )
 from tondo.features.offline.stored_review import stored_remarks
-from tondo.features.offline.text_constants import text_constant_remarks
+from tondo.features.offline.text_constants import join_constant_remarks
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
@@ -133,15 +133,14 @@ def _write_predictions(
         if is_lake_table(spine):
             rows = folder / "rows.parquet"
             write_tables(rows, [lake.scan(spine)])
-        if format is not None and format.given():
-            rows = typed_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
+        rows = typed_file(plan, rows, time_column, format, folder / "typed.parquet", remarks)
         report = join_with(platform, advance)(plan, rows, joined, time_column=time_column)
         check_columns(pq.read_schema(joined).names, answer)
         of_values = [
             *bad_value_remarks(plan, report.bad_values, report.rows),
             *empty_feature_remarks(plan, joined),
             *expired_join_remarks(platform, plan, rows, time_column, report.snapshots),
-            *text_constant_remarks(plan.views, lake, report.snapshots),
+            *join_constant_remarks(plan, joined, lake, report.snapshots),
         ]
         conflicts = list(stored_remarks((each.view for each in plan.views), lake, report.snapshots))
         target = folder / "predicted.parquet" if is_table else place

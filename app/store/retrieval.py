@@ -38,6 +38,7 @@ from tondo.features.offline.training_set import (
 )
 from tondo.features.plan import ServicePlan
 from tondo.features.reading.column import Remarks
+from tondo.features.reading.files import data_file, omission_remarks
 from tondo.features.reading.format import Format
 
 Advance = Callable[[str, int, int], None]
@@ -89,9 +90,21 @@ def join(
 
 
 def typed_file(
-    plan: ServicePlan, file: Path, time_column: str, format: Format, out: Path, remarks: Remarks
+    plan: ServicePlan,
+    file: Path,
+    time_column: str,
+    format: Format | None,
+    out: Path,
+    remarks: Remarks,
 ) -> Path:
-    """Writes the rows of a file as Parquet, with the types that a plan needs."""
+    """The rows of a file with the types that a plan needs, and ``remarks`` on reading them.
+
+    They are written to ``out``, unless they are in one Parquet or Arrow file without a ``format``.
+    """
+    remarks.sentences += omission_remarks([file])
+    is_typed = file.is_file() and data_file(file).kind in ("parquet", "arrow")
+    if is_typed and not (format and format.given()):
+        return file
     write_tables(out, spine_parts(file, plan, time_column, format, remarks))
     return out
 
@@ -113,7 +126,7 @@ def _spine(
         spine = write_dated_spine(
             plan, lake, spine, dated, options.time_column, snapshots, inclusive=options.inclusive
         )
-    elif options.format is not None and options.format.given():
+    else:
         needs = plan if options.label is None else with_label(plan, options.label)
         out = folder / "typed.parquet"
         spine = typed_file(needs, spine, options.time_column, options.format, out, remarks)
@@ -204,6 +217,8 @@ def _remarks_on(
     yield from join_constant_remarks(plan, joined, platform.lake(), snapshots)
     if options.label is not None:
         yield from label_remarks(options.label, joined, platform.lake(), snapshots)
+        if options.inclusive and not options.label.is_id:
+            yield "With --inclusive, events at a row's own time are features, and never its label."
     labels = None if options.label is None else options.label.source
     yield from expired_join_remarks(platform, plan, spine, options.time_column, snapshots, labels)
     labelled = plan if options.label is None else with_label(plan, options.label)

@@ -9,6 +9,7 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.definitions import FeatureView
+from tondo.features.offline.column_periods import column_period_remarks
 from tondo.features.offline.lake import Lake, TableInfo
 from tondo.features.offline.loaded_files import unfilled_columns
 from tondo.features.offline.null_counts import NullCounts
@@ -27,7 +28,11 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
         outside = open_outside(source)
         snapshot = outside.latest() if snapshot is None else snapshot
         required = [*dict.fromkeys((*_times(source), *view.entity.keys, *source.id_columns))]
-        yield from _Gaps(view, outside.null_counts(snapshot, required, columns)).remarks()
+        counts = outside.null_counts(snapshot, required, columns)
+        yield from _Gaps(view, counts).remarks()
+        values = {name for each in view.aggregations.values() for name in each.columns()}
+        unchecked = [n for n in columns if n in values - {*required} and not counts.absent[n]]
+        yield from column_period_remarks(outside, snapshot, unchecked)
         yield from outside.reading_remarks(snapshot, columns)
     elif table := _table_with_rows(source, lake, snapshot):
         iceberg: Any = lake

@@ -69,8 +69,9 @@ def reload_remarks(
     count: int,
 ) -> Iterator[str]:
     """A remark if a load of ``count`` rows without ids may be an edited copy of an earlier one."""
+    scope = ", also in joins for the past" if source.has_facts else ""
     hint = (
-        f"If the files have all rows that {source.table} should have: "
+        f"If the files have all rows that {source.table} should have{scope}: "
         f"tondo features ingest {source.name} FILE --replace all"
     )
     if not source.has_facts:

@@ -34,7 +34,7 @@ def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
         if aggregation.kind in COUNTS
     }
     empty, has_rows = {output.column: output.ref for output in plan.outputs}, False
-    for batch in _batches(joined, list(empty)):
+    for batch in result_batches(joined, list(empty)):
         has_rows = has_rows or batch.num_rows > 0
         empty = {c: ref for c, ref in empty.items() if _is_empty(batch.column(c), c in counts)}
         if not empty:  # usually after the first batch
@@ -50,7 +50,7 @@ def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
 def is_always_null(joined: Path, column: str) -> bool:
     """Whether a join's result has rows, and a column is null in all of them."""
     has_rows = False
-    for batch in _batches(joined, [column]):
+    for batch in result_batches(joined, [column]):
         if batch.column(column).null_count < batch.num_rows:
             return False
         has_rows = has_rows or batch.num_rows > 0
@@ -65,7 +65,8 @@ def _is_empty(values: pa.Array, is_count: bool) -> bool:
     return is_count and not pc.max(values.cast(pa.int64())).as_py()
 
 
-def _batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
+def result_batches(path: Path, columns: list[str]) -> Iterator[pa.RecordBatch]:
+    """Reads some columns of a join's result. Those of a CSV file stay text."""
     from pyarrow import csv, parquet
 
     if path.suffix.lower() == ".parquet":

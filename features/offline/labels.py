@@ -58,6 +58,11 @@ def label_plan(label: Label, *, inclusive: bool = False) -> ServicePlan:
     In ``inclusive`` joins, events at a row's own time are features and therefore not labels. Raises
     DefinitionError or BadInput for columns that the source does not have.
     """
+    if label.source.has_facts and not label.is_id:
+        raise BadInput(
+            f"source {label.source.name!r} has no event_time, so no label can follow a row",
+            "Give it an event_time=, or match the label by id with --label-id COLUMN.",
+        )
     # An event that is too late for features may still be a label: only the horizon decides. By id,
     # the newest event in the table counts, however long the source keeps its rows.
     keep = None if label.is_id else label.source.keep

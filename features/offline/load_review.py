@@ -55,14 +55,7 @@ def added_rows(
 
 def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
     """Remarks on the rows of a load that are late, lack a key, or contradict each other."""
-    times = list(dict.fromkeys((source.event_time, source.available_at)))
-    if source.lateness is not None and len(times) > 1:
-        count = sum(int(late(rows, source).sum()) for rows in read(times))
-        if count:
-            yield (
-                f"{rows_text(count)} became known more than {duration(source.lateness)} after "
-                f"{source.event_time} (lateness=), so features do not count them"
-            )
+    yield from late_remarks(read, source)
     for keys in dict.fromkeys(view.entity.keys for view in views):
         if {*keys} <= source.columns.keys():
             count = sum(int((~complete(rows, keys)).sum()) for rows in read(keys))
@@ -77,10 +70,22 @@ def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterat
             "values. To choose another, load the corrected rows with --replace",
         )
     yield from review_facts(read, source, views)
-    yield from dict.fromkeys(text for view in views for text in _ties(read, source, view))
+    yield from dict.fromkeys(text for view in views for text in tie_remarks(read, source, view))
 
 
-def _ties(read: Reader, source: Source, view: FeatureView) -> Iterator[str]:
+def late_remarks(read: Reader, source: Source) -> Iterator[str]:
+    """A remark on the rows that the source's ``lateness`` excludes."""
+    if source.lateness is None or source.event_time == source.available_at:
+        return
+    pieces = read([source.event_time, source.available_at])
+    if count := sum(int(late(rows, source).sum()) for rows in pieces):
+        yield (
+            f"{rows_text(count)} became known more than {duration(source.lateness)} after "
+            f"{source.event_time} (lateness=), so features do not count them"
+        )
+
+
+def tie_remarks(read: Reader, source: Source, view: FeatureView) -> Iterator[str]:
     """A remark if first() or last() of several columns have to choose between simultaneous rows.
 
     Each then takes its own extreme value, so that together they may describe no single row.

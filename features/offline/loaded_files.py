@@ -71,6 +71,7 @@ def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: boo
         yield (
             f"{source.table} has rows that were read with other options, and skipped files are not "
             "read again. To apply the new options, load all files with --replace all"
+            + (". To add another sheet of a loaded workbook, use --again" if format.sheet else "")
         )
 
 

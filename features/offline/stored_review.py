@@ -25,8 +25,10 @@ from tondo.features.offline.load_review import (
     Reader,
     column_digests,
     conflicts_in,
+    late_remarks,
     read_in_time,
     rows_text,
+    tie_remarks,
 )
 from tondo.features.sources import Source
 
@@ -47,14 +49,22 @@ def stored_remarks(
             gaps = (text for view in readers for text in missing_history(view, lake, snapshot))
             yield from dict.fromkeys(gaps)
             yield from _joined_error_remarks(source, readers, lake, snapshots)
-            if source.id_columns or source.before_image:
-                table = events_of(source, lake)
-                read = partial(table.pieces, table.latest() if snapshot is None else snapshot)
-                yield from _conflict_remarks(read, source, readers)
-                yield from before_image_remarks(read, source, readers)
+            read = partial(_read, source, lake, snapshot)
+            yield from _conflict_remarks(read, source, readers)
+            yield from before_image_remarks(read, source, readers)
+            yield from dict.fromkeys(text for v in readers for text in tie_remarks(read, source, v))
+            if source.at is not None:  # loads and streams report their own late rows
+                yield from (f"{source.table}: {text}" for text in late_remarks(read, source))
         except (BadInput, Conflict, NotFound, Unavailable) as error:
             # A table outside may have changed meanwhile, or have bad rows that were not needed.
             yield f"the rows of {source.name} could not be checked: {error.what}"
+
+
+def _read(
+    source: Source, lake: Lake, snapshot: int | None, columns: Sequence[str]
+) -> Iterable[pa.Table]:
+    table = events_of(source, lake)
+    return table.pieces(table.latest() if snapshot is None else snapshot, columns)
 
 
 def _joined_error_remarks(

@@ -15,7 +15,7 @@ from tondo.features.frozen import structure
 from tondo.features.joined import join_plan, joined_column
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.offline.constant_search import ConstantSearch, run_searches
-from tondo.features.offline.empty_features import _batches
+from tondo.features.offline.empty_features import result_batches
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.value_origins import ColumnReader, NameScope, ValueOrigin
@@ -106,7 +106,7 @@ class ConstantCheck:
     def add_plan(self, plan: ServicePlan, joined: Path) -> NameScope:
         """Adds a plan whose request fields are in the file ``joined``; returns its outputs."""
         outputs = self.add_views(plan.views)
-        fields = ColumnReader("the spine", plan.request_columns, partial(_batches, joined))
+        fields = ColumnReader("the spine", plan.request_columns, partial(result_batches, joined))
         for request in plan.requests:
             scope = NameScope(fields, dict(outputs))
             outputs |= self._add_features(request.view.name, request.derived, scope)

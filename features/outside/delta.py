@@ -89,4 +89,6 @@ class DeltaEvents(OutsideTable):
 
     def _gone(self, version: int) -> NotFound:
         what = f"{self.address} no longer has version {version}"
-        return NotFound(what, "VACUUM removes what only old versions need.")
+        return NotFound(
+            what, "Some of its files are missing. VACUUM removes those of old versions."
+        )

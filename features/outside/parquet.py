@@ -98,7 +98,14 @@ class ParquetEvents(OutsideTable):
         """Also names the files that may have rows but are not read."""
         yield from super().reading_remarks(snapshot, columns)
         _, root = self._place
-        others = (entry for entry in self._entries() if not _is_data(root, entry))
+        entries = self._entries()
+        if newer := sum(_age(file) > snapshot >> _BITS for file in self._data_files(entries)):
+            yield (
+                f"{self.address}: left out {newer:,} file{'s' * (newer > 1)} written after the "
+                "time of this join. A folder has no history: if a file was rewritten or deleted "
+                "since then, its earlier rows are missing"
+            )
+        others = (entry for entry in entries if not _is_data(root, entry))
         paths = (PurePosixPath(entry.path[len(root) :].strip("/")) for entry in others)
         if names := sorted(str(path) for path in paths if _may_have_rows(path)):
             more = f" and {len(names) - _SHOWN:,} more" if len(names) > _SHOWN else ""

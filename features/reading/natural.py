@@ -93,8 +93,17 @@ def infer_cast(column: Column, texts: pa.Array, kind: pa.DataType) -> pa.Array:
     if pa.types.is_string(kind):
         return texts
     if pa.types.is_null(kind):
+        what = f"column {column.name!r} has only words such as NA, which were read as null"
+        column.remarks.add(what, pc.not_equal(texts, "").true_count)
         return pa.nulls(len(texts))
-    return _KINDS[kind](column, blanked(texts, MISSING))
+    present = blanked(texts, MISSING)
+    values = _KINDS[kind](column, present)
+    if pa.types.is_floating(kind) and pc.count_distinct(values) != pc.count_distinct(present):
+        column.remarks.sentences.append(
+            f"column {column.name!r} was read as numbers, so spellings such as 1.1 and 1.10 became "
+            "equal. If they are codes, pass the rows as Parquet or as a data frame"
+        )
+    return values
 
 
 _TYPES = {
