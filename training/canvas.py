@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.checks import checked_duration, set_fields
 from tondo.features.creations import record
-from tondo.features.durations import SECOND
+from tondo.features.durations import SECOND, from_timedelta
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import Expr, col, micros
 from tondo.features.naming import did_you_mean
 from tondo.features.sources import Source
+from tondo.training.argument_types import check_fields
 from tondo.training.kinds import KINDS, Kind, kind_of
 from tondo.training.splits import ENDS, Split
 from tondo.training.splits import Period as Period
@@ -67,6 +68,7 @@ class Spine:
     group: str = ""
 
     def __post_init__(self) -> None:
+        check_fields(self)
         if isinstance(self.label, str) and not self.label:
             raise DefinitionError(
                 f"the spine of {self.place} has no label", "Name the column to learn with label=."
@@ -140,6 +142,7 @@ class Gates:
     significance: float | None = None
 
     def __post_init__(self) -> None:
+        check_fields(self)
         if self.significance is not None and not 0 < self.significance <= 0.5:
             raise DefinitionError(
                 f"significance={self.significance} is not a level between 0 and 0.5",
@@ -168,6 +171,9 @@ class Resources:
     time_limit: int = 0
 
     def __post_init__(self) -> None:
+        check_fields(self, cpus=float, memory=float, time_limit=Any)
+        if isinstance(self.workers, Collection):
+            set_fields(self, workers=tuple(self.workers))
         if self.time_limit:
             set_fields(
                 self, time_limit=checked_duration("Resources", "time_limit", self.time_limit)
@@ -245,6 +251,17 @@ class CanvasModel:
     refit: bool = False
 
     def __post_init__(self) -> None:
+        expires_after: object = self.expires_after
+        if isinstance(expires_after, timedelta):
+            set_fields(self, expires_after=int(from_timedelta(expires_after)))
+        check_fields(
+            self,
+            search=Mapping[str, Any],
+            early_stopping=int | None,
+            expires_after=float | None,
+            half_life=Any,
+            refit=Any,
+        )
         if not _FAMILY.fullmatch(self.family):
             raise DefinitionError(
                 f"{self.family!r} is not a valid model family",

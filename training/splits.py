@@ -5,13 +5,14 @@ from __future__ import annotations
 import itertools
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from tondo.features.checks import checked_duration, lacks_unit, set_fields
 from tondo.features.durations import is_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import micros
 from tondo.features.offline.splits import PARTS, EntitySplit, entity_splits
+from tondo.training.argument_types import check_fields
 
 Moment = datetime | int
 Period = tuple[Moment, Moment]
@@ -34,6 +35,7 @@ class TimeSplit:
     test: Period
 
     def __post_init__(self) -> None:
+        check_fields(self)
         edges = [_micros(moment) for period in self.periods().values() for moment in period]
         if any(late < early for early, late in itertools.pairwise(edges)):
             raise DefinitionError(
@@ -89,6 +91,7 @@ class RollingSplit:
     until: Moment | None = None
 
     def __post_init__(self) -> None:
+        check_fields(self, train=Any, validate=Any, test=Any)
         for name in ("train", "validate", "test"):
             length = getattr(self, name)
             is_length = is_duration(length) or isinstance(length, timedelta)
@@ -150,6 +153,7 @@ class RandomSplit:
     seed: int = 0
 
     def __post_init__(self) -> None:
+        check_fields(self)
         if not self.columns:
             raise DefinitionError("a random split needs columns", 'Write by="customer_id".')
         shares = (self.validate, self.test)
@@ -188,7 +192,7 @@ Split = TimeSplit | RollingSplit | RandomSplit
 
 
 def _micros(moment: Moment) -> int:
-    return moment if isinstance(moment, int) else micros(moment)
+    return micros(moment) if isinstance(moment, datetime) else int(moment)
 
 
 def _next_start(period: Period, following: Period, new_end: Moment | None) -> Moment:

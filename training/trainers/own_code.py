@@ -5,6 +5,7 @@ from __future__ import annotations
 import platform
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -12,6 +13,7 @@ from tondo.features.checks import checked_duration
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND
 from tondo.features.errors import BadInput
 from tondo.features.project_folders import import_folders
+from tondo.training.argument_types import check_argument
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
 from tondo.training.package.own_code.values import kinds_of
@@ -47,6 +49,16 @@ def custom_model(
     together, as many as it can answer within ``batch_time`` (µs). ``requirements`` are packages
     that it needs in other versions than the platform has, such as ``scikit-learn==1.5.2``.
     """
+    from tondo.training.dataset import Dataset
+
+    for name, value, annotation in (
+        ("kind", kind, type),
+        ("dataset", dataset, Dataset),
+        ("files", files, str | PathLike | None),
+        ("requirements", requirements, tuple[str, ...]),
+        ("memory", memory, float),
+    ):
+        check_argument("custom_model", name, value, annotation)
     predict = getattr(kind, "predict", None)
     source = getattr(getattr(predict, "__code__", None), "co_filename", "")
     if not Path(source).is_file():

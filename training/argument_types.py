@@ -1,0 +1,95 @@
+"""Checks the arguments of a public dataclass against its annotations."""
+
+from __future__ import annotations
+
+import reprlib
+from collections import abc
+from dataclasses import fields
+from datetime import datetime
+from functools import cache
+from numbers import Real
+from types import NoneType, UnionType
+from typing import Any, Union, get_args, get_origin, get_type_hints
+
+from tondo.features.checks import set_fields
+from tondo.features.errors import DefinitionError
+from tondo.features.language.expressions import Expr
+
+_STEP_TYPES = ("Dataset", "Evaluation", "FittedModel", "Package", "RunContext")
+"""Types in the signatures of steps, which are too slow to import for a definition."""
+_NAMES: dict[Any, str] = {
+    Any: "a value",
+    Expr: "an expression such as col('x')",
+    NoneType: "None",
+    abc.Callable: "a function",
+    bool: "True or False",
+    datetime: "a datetime with a time zone",
+    float: "a number",
+    int: "an integer",
+    str: "a string",
+    type: "a class",
+}
+
+
+def check_fields(definition: Any, **overrides: Any) -> None:
+    """Raises DefinitionError for a field of the wrong type; for use in ``__post_init__``.
+
+    ``overrides`` replace annotations. None stands for an empty default, such as "" or ().
+    """
+    kind: Any = type(definition)
+    annotations = _annotations(kind) | overrides
+    for field in fields(definition):
+        value = getattr(definition, field.name)
+        if value is None and field.default in ("", ()):
+            set_fields(definition, **{field.name: field.default})
+            continue
+        check_argument(kind.__name__, field.name, value, annotations[field.name])
+        if annotations[field.name] is int and isinstance(value, float):
+            set_fields(definition, **{field.name: int(value)})
+
+
+def check_argument(owner: str, name: str, value: Any, annotation: Any) -> None:
+    """Raises DefinitionError unless the value has this type. Any collection passes as a tuple."""
+    if not _matches(value, annotation):
+        raise DefinitionError(
+            f"{owner}: {name} cannot be {reprlib.repr(value)} ({type(value).__name__})",
+            f"Pass {_describe(annotation)}.",
+        )
+
+
+@cache
+def _annotations(kind: type) -> dict[str, Any]:
+    return get_type_hints(kind, localns=dict.fromkeys(_STEP_TYPES, Any))
+
+
+def _matches(value: Any, annotation: Any) -> bool:
+    origin, parts = get_origin(annotation), get_args(annotation)
+    if origin in (Union, UnionType):
+        return any(_matches(value, part) for part in parts)
+    if origin is abc.Mapping:
+        return isinstance(value, abc.Mapping) and all(
+            _matches(key, parts[0]) and _matches(item, parts[1]) for key, item in value.items()
+        )
+    if origin is tuple:
+        if isinstance(value, str | bytes) or not isinstance(value, abc.Collection):
+            return False
+        parts = parts[:1] * len(value) if parts[-1] is ... else parts
+        return len(value) == len(parts) and all(map(_matches, value, parts))
+    if annotation is float:
+        return isinstance(value, Real) and value == value  # not NaN, which no comparison catches
+    if annotation is int:
+        return isinstance(value, Real) and value % 1 == 0
+    if annotation is bool:
+        return isinstance(value, int) and value in (0, 1)
+    return annotation is Any or isinstance(value, origin or annotation)
+
+
+def _describe(annotation: Any) -> str:
+    origin, parts = get_origin(annotation), get_args(annotation)
+    if origin in (Union, UnionType):
+        return " or ".join(map(_describe, parts))
+    if origin is abc.Mapping:
+        return f"a dict that maps each name to {_describe(parts[1])}"
+    if origin is tuple:
+        return f"a {'list' if ... in parts else 'pair'} in which each item is {_describe(parts[0])}"
+    return _NAMES.get(origin or annotation) or f"a {annotation.__name__} object"
