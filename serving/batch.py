@@ -7,23 +7,27 @@ The caller decides whether the tasks run in this process or on Ray.
 from __future__ import annotations
 
 import functools
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.features.errors import BadInput, DamagedData
+from tondo.features.errors import BadInput, DamagedData, TondoError
 from tondo.features.offline.exchange import Place, read_place, write_parts
 from tondo.features.offline.lake_files import file_system
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.staged_join import Runner
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
+from tondo.training.package.failures import prediction_failure
 
 ADDED = (PREDICTION, "model_family", "model_version", "model_digest", "run")
 """The columns that are added to the rows. Models of classes also add the most probable one."""
+_log = logging.getLogger("tondo.serving")
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,12 +75,21 @@ def predict_file(model: BatchModel, joined: Place, out: Path, scratch: Place, ru
 def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     """Returns the rows with their predictions instead of their features."""
     package, runtime = _opened(model.find(model.digest), model.digest)
-    scores = runtime.predict(package.prepare_table(table))
+    matrix, name = package.prepare_table(table), f"{model.family}:{model.version}"
+    try:
+        scores = runtime.predict(matrix)
+    except (TondoError, MemoryError):
+        raise
+    except Exception as error:  # each library has its own errors
+        raise prediction_failure(name, error) from error
     if why := package.manifest.answer.why_invalid(scores):
         raise DamagedData(
-            f"{model.family}:{model.version} failed: {why}",
+            f"{name} failed: {why}",
             "Look for rows with missing or extreme values, or train a version that handles them.",
         )
+    if not (is_finite := np.isfinite(scores)).all():
+        count = np.count_nonzero(~is_finite.reshape(len(scores), -1).all(axis=1))
+        _log.warning("%s answered NaN or infinity for %d of %d rows", name, count, len(scores))
     answers = package.manifest.answer.columns(scores)
     rows = table.drop_columns([output.column for output in package.plan.outputs])
     origin = (model.family, model.version, model.digest, model.run)

@@ -35,6 +35,7 @@ from tondo.training.evaluation_page import measured, page_numbers, write_numbers
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap
 from tondo.training.learned_rows import LearnedRows, moved_end
+from tondo.training.missing_answers import missing_answer_remarks
 from tondo.training.package import Package, validate_in_child
 from tondo.training.package.arrays import Floats
 from tondo.training.package.child import with_retries
@@ -282,6 +283,8 @@ def _gated(
             "Its probabilities are all 0 or 1, as if they were classes. If it has predict_proba, "
             "return that instead of predict."
         )
+    if package.has_own_code and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
+        remarks += missing_answer_remarks(read, runtime)
     return comparison, decision, remarks
 
 

@@ -29,7 +29,7 @@ def user_errors(*projects: Path) -> Iterator[None]:
 
     Paths are relative to the project's folder, which may be a copy that the user has never seen.
     Errors that did not pass through the code of one of the ``projects`` are left as they are,
-    except for ``sys.exit``, which must not end the caller's process.
+    except for those of a model's process, and ``sys.exit``, which must not end the caller's.
     """
     try:
         yield
@@ -43,7 +43,18 @@ def user_errors(*projects: Path) -> Iterator[None]:
                 raise located from error
         if isinstance(error, SystemExit):
             raise TrainingError(_summary(error), _HINT) from error
+        if failure := _model_failure(error):
+            raise failure from error
         raise
+
+
+def _model_failure(error: Exception) -> TondoError | None:
+    """The error to report if a model's process failed outside the project's code."""
+    from tondo.training.package.failures import prediction_failure
+    from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
+
+    is_model = isinstance(error, CodeFailed | ProcessEnded)
+    return prediction_failure("the model", error) if is_model else None
 
 
 def _located(error: BaseException, project: Path) -> TondoError | None:
@@ -84,7 +95,8 @@ def _location(error: BaseException | None, project: Path) -> str:
 def _relative(file: str, project: Path) -> str:
     """The path of a file within the project; empty for other files and installed packages."""
     if packaged := _PACKAGED.fullmatch(file):
-        return packaged[1]
+        # Imported models have code there too, which is not the project's.
+        return packaged[1] if (project / packaged[1]).is_file() else ""
     if not Path(file).is_relative_to(project):
         return ""
     path = Path(file).relative_to(project)

@@ -16,9 +16,11 @@ import orjson
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DamagedData
+from tondo.training.argument_types import check_argument
 from tondo.training.errors import TrainingError
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import OTHER, category_codes, input_names
+from tondo.training.package.failures import ENCODER_HINT
 from tondo.training.package.fitted_types import FamilyRows
 from tondo.training.package.own_code import estimator as served
 from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
@@ -74,6 +76,14 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
     categories. Where a copy in ONNX gives the same answers, that serves the model. Otherwise
     scikit-learn does, in a process of its own. Raises TrainingError if it cannot be trained.
     """
+    from tondo.training.dataset import Dataset
+
+    check_argument("fit_sklearn", "dataset", dataset, Dataset)
+    if isinstance(estimator, type) or not hasattr(estimator, "fit"):
+        raise BadInput(
+            f"fit_sklearn: {estimator!r} is not an estimator",
+            "Pass an instance, such as LogisticRegression().",
+        )
     started, train, name = time.perf_counter(), dataset.train, type(estimator).__name__
     is_named, answer = _has_names(estimator), dataset.answer
     is_classifier = answer.kind in ("probability", "classes")
@@ -142,13 +152,24 @@ def model_of(
             _answers(reference, dataset, part)
         _check_single_rows(reference, dataset, expected)
         fitted = _with_sklearn(reference, dataset, why)
-    remarks = (fitted.remark, median_remark(type(estimator).__name__, needed))
+    remarks = (
+        fitted.remark,
+        median_remark(type(estimator).__name__, needed),
+        _encoder_remark(usage.readers),
+    )
     return replace(
         fitted,
         framework_version=f"scikit-learn {sklearn.__version__}",
         expected=expected,
         remark="; ".join(filter(None, remarks)),
     )
+
+
+def _encoder_remark(readers: Sequence[Reader]) -> str:
+    """Names the columns in which a new category is an error; "" if there are none."""
+    strict = [r for r in readers if getattr(r.step, "handle_unknown", "") == "error"]
+    names = ", ".join(encoder_categories(strict))
+    return names and f"it fails for a new category of {names}, because of handle_unknown='error'"
 
 
 def _has_names(estimator: Any) -> bool:
@@ -188,8 +209,7 @@ def _answers(reference: Reference, dataset: Dataset, part: str) -> Floats:
         is_unknown = "unknown categor" in error.what
         raise BadInput(
             f"{name} cannot predict the family's rows: {error.what}",
-            "Fit its encoder with handle_unknown='ignore', or 'use_encoded_value' for an "
-            "OrdinalEncoder."
+            ENCODER_HINT
             if is_unknown
             else "Compute its inputs as it was fitted on them, with columns= in model.py, or "
             "prepare them in a class of your own: see custom_model.",

@@ -12,10 +12,8 @@ from tondo.features.errors import BadInput
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.own_code.archive import read_about
+from tondo.training.package.own_code.main import UNUSABLE
 from tondo.training.package.own_code.process import CodeFailed
-
-_UNUSABLE = "predict returned"
-"""How the messages about a result of the wrong shape or with the wrong names begin."""
 
 
 @contextmanager
@@ -25,7 +23,7 @@ def unusable_results() -> Iterator[None]:
         yield
     except CodeFailed as error:
         what = str(error).partition("\n")[0].removeprefix("ValueError: ")
-        if not what.startswith(_UNUSABLE):
+        if not what.startswith(UNUSABLE):
             raise
         hint = "Return a number for each row, or a column for each part of the answer."
         raise BadInput(what, hint) from None

@@ -31,6 +31,8 @@ CODE, FILES = "code", "files"
 """The folders with its code, and with what its class loads."""
 NUMBER = "number"
 """The kind of a column whose values are numbers or bools."""
+UNUSABLE = "predict returned"
+"""How the messages about a result of the wrong type, shape or names begin."""
 _POSITIVE = ("1.0", "true", "yes")
 _PR_SET_PDEATHSIG = 1
 SIZES = struct.Struct("<QQ")
@@ -122,7 +124,16 @@ class Predictor:
 
     def _ask(self, numbers: Any, others: Mapping[str, Sequence[Any]]) -> tuple[Any, Any]:
         """The scores as returned, and their index if it has the rows in another order."""
-        result = _labelled(self._model.predict(frame_of(self._columns, numbers.copy(), others)))
+        result = self._model.predict(frame_of(self._columns, numbers.copy(), others))
+        try:
+            return self._read(_labelled(result), len(numbers))
+        except (IndexError, KeyError, TypeError, ValueError) as error:
+            if str(error).startswith(UNUSABLE):
+                raise
+            what = f"a value of type {type(result).__name__} that cannot be read as numbers"
+            raise ValueError(f"{UNUSABLE} {what}: {' '.join(str(error).split())}") from None
+
+    def _read(self, result: Any, rows: int) -> tuple[Any, Any]:
         if self.result_names is None:
             self.result_names = _names(result)
         if self._outputs and not isinstance(result, pd.DataFrame):
@@ -138,7 +149,7 @@ class Predictor:
         index = result.index
         if index.is_monotonic_increasing or index.dtype.kind not in "iu":
             return scores, None
-        is_permutation = np.array_equal(np.sort(index), np.arange(len(numbers)))
+        is_permutation = np.array_equal(np.sort(index), np.arange(rows))
         return scores, index.to_numpy() if is_permutation else None
 
     def _find_meaning_of_index(
@@ -203,6 +214,10 @@ def _names(result: Any) -> list[str]:
 
 def _labelled(result: Any) -> Any:
     """A result that has names or an index, as a data frame or series; others as they are."""
+    if isinstance(result, np.ndarray) and result.dtype.names:  # a record array, maybe masked
+        return pd.DataFrame({name: _labelled(result[name].ravel()) for name in result.dtype.names})
+    if isinstance(result, tuple) and hasattr(result, "_asdict"):
+        return pd.DataFrame(result._asdict())
     if isinstance(result, np.ma.MaskedArray):
         return np.ma.filled(result.astype(np.float64), np.nan)
     if isinstance(result, (np.ndarray, pd.Series, pd.DataFrame)):
@@ -210,8 +225,11 @@ def _labelled(result: Any) -> Any:
     if isinstance(result, Mapping):  # columns by name, or a number for each row by its index
         is_by_row = all(np.isscalar(value) for value in result.values())
         return pd.Series(result) if is_by_row else pd.DataFrame(result)
-    if isinstance(result, list) and result and isinstance(result[0], Mapping):
-        return pd.DataFrame(result)
+    if isinstance(result, (list, tuple)) and result:  # rows that name their numbers
+        if isinstance(result[0], Mapping) or hasattr(result[0], "_fields"):
+            return pd.DataFrame(list(result))
+        if isinstance(result[0], pd.Series) and result[0].index.dtype.kind == "O":
+            return pd.DataFrame([dict(row) for row in result])
     # Tables of Arrow, and frames of Polars.
     if names := getattr(result, "column_names", None) or getattr(result, "columns", None):
         return pd.DataFrame({name: np.asarray(result[name]) for name in names})

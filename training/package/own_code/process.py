@@ -38,7 +38,10 @@ class CodeFailed(Exception):
     """The code of a model raised an error, with which the message begins."""
 
     def __init__(self, trace: str) -> None:
-        last = trace.strip().rpartition("\n")[2]
+        # The message follows the last frame, and may have several lines.
+        _, frame, rest = trace.rpartition('\n  File "')
+        lines = rest.splitlines()[1:] if frame else rest.splitlines()
+        last = " ".join(line for line in lines if line[:1].strip())
         super().__init__(last if last == trace else f"{last}\n{trace}")
 
 

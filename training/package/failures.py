@@ -1,0 +1,23 @@
+"""Turns the error of a model's library or code into a TondoError."""
+
+from __future__ import annotations
+
+from tondo.features.errors import DamagedData, TondoError, Unfinished, is_transient
+from tondo.training.package.child import BUSY_HINT
+from tondo.training.package.reasons import reason
+
+ENCODER_HINT = (
+    "Fit its encoder with handle_unknown='ignore', or 'use_encoded_value' for an OrdinalEncoder."
+)
+_HINT = (
+    "Look for rows with new, missing or extreme values. Convert them with columns= in model.py, "
+    "or change the model so that it handles them."
+)
+
+
+def prediction_failure(model: str, error: Exception) -> TondoError:
+    """The error to report if a runtime raised ``error``: one line without a traceback."""
+    what = f"{model} failed: {reason(error)}"
+    if is_transient(error):
+        return Unfinished(what, BUSY_HINT)
+    return DamagedData(what, ENCODER_HINT if "unknown categor" in what.lower() else _HINT)
