@@ -6,7 +6,7 @@ import json
 import shutil
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -22,6 +22,8 @@ _DATA_ARCHIVE = ".mlflow-data"
 """The suffix of an archive with a model that is only data, which needs no permission for code."""
 _DATA = (".json", ".lgb", ".onnx", ".txt", ".ubj", ".xgb")
 _SIGNATURE, _MODEL = "tondo-signature.json", "model"
+CODE = "mlflow-code"
+"""The folder for the modules that were logged with ``code_paths``, which a pickle may need."""
 _FILES = {"xgboost": "data", "lightgbm": "data", "onnx": "data", "sklearn": "pickled_model"}
 """For each flavour whose model is a single file, what names it."""
 _XGBOOST_OPTIONS = (
@@ -41,6 +43,7 @@ class Logged:
     ``columns`` are the names in its signature, and ``types`` MLflow's types for them. ``method`` is
     that of a scikit-learn estimator. XGBoost predicts with the first ``rounds``, with all if that
     is 0, and up to the best one if it is None. ``outputs`` are the names of the result's columns.
+    With ``has_code``, the folder ``CODE`` is next to the file.
     """
 
     columns: tuple[str, ...] = ()
@@ -48,6 +51,7 @@ class Logged:
     method: str = "predict"
     rounds: int | None = None
     outputs: tuple[str, ...] = ()
+    has_code: bool = False
 
 
 def file_in(folder: Path, scratch: Path) -> Path:
@@ -63,6 +67,7 @@ def file_in(folder: Path, scratch: Path) -> Path:
         flavour = next((name for name in _FILES if name in flavours), None)
         file = None if flavour is None else folder / str(flavours[flavour][_FILES[flavour]])
         logged = None if flavour is None else _logged(about, flavour)
+        code = None if flavour is None else flavours[flavour].get("code")
     except FileNotFoundError:
         raise BadInput(
             f"{folder} is a folder, but not one of MLflow",
@@ -77,13 +82,29 @@ def file_in(folder: Path, scratch: Path) -> Path:
         return Path(whole).rename(scratch / f"model{ARCHIVE}")
     if folder.resolve() not in file.resolve().parents:
         raise DamagedData(f"{folder / 'MLmodel'} names a file outside of its folder")
+    modules = _code_files(folder, str(code)) if code and file.suffix not in _DATA else {}
+    logged = replace(logged, has_code=bool(modules))
     if logged == Logged() or not file.is_file():
         return file
     packed = scratch / f"{file.stem}{_DATA_ARCHIVE if file.suffix in _DATA else ARCHIVE}"
     with ZipFile(packed, "w", strict_timestamps=False) as archive:
         archive.writestr(_SIGNATURE, json.dumps({"file": file.name, **asdict(logged)}))
         archive.write(file, _MODEL)
+        for name, module in modules.items():
+            archive.write(module, f"{CODE}/{name}")
     return packed
+
+
+def _code_files(folder: Path, code: str) -> dict[str, Path]:
+    """The files in a model's code folder, by their paths in it."""
+    root = folder / code
+    if folder.resolve() not in root.resolve().parents:
+        raise DamagedData(f"{folder / 'MLmodel'} names code outside of its folder")
+    return {
+        file.relative_to(root).as_posix(): file
+        for file in sorted(root.rglob("*"))
+        if file.is_file() and not file.is_symlink() and "__pycache__" not in file.parts
+    }
 
 
 def _logged(about: Mapping[str, Any], flavour: str) -> Logged | None:
@@ -148,6 +169,10 @@ def _extracted(file: Path, folder: Path) -> tuple[Path, Logged]:
                 raise ValueError(f"{model.name} is not only data")
             with archive.open(_MODEL) as source, model.open("wb") as target:
                 shutil.copyfileobj(source, target)
+            code = [name for name in archive.namelist() if name.startswith(f"{CODE}/")]
+            if code and file.suffix == _DATA_ARCHIVE:
+                raise ValueError("it is not only data")
+            archive.extractall(folder, code)
             rounds = about.get("rounds")  # clients of earlier releases send only the columns
             return model, Logged(
                 tuple(map(str, about["columns"])),
@@ -155,7 +180,16 @@ def _extracted(file: Path, folder: Path) -> tuple[Path, Logged]:
                 str(about.get("method", "predict")),
                 None if rounds is None else int(rounds),
                 tuple(map(str, about.get("outputs", ()))),
+                bool(code),
             )
-    except (BadZipFile, IsADirectoryError, KeyError, TypeError, ValueError) as error:
+    except (
+        BadZipFile,
+        FileExistsError,
+        IsADirectoryError,
+        NotADirectoryError,
+        KeyError,
+        TypeError,
+        ValueError,
+    ) as error:
         hint = "Import the folder that MLflow saved."
         raise DamagedData(f"{file.name} cannot be read: {error}", hint) from error

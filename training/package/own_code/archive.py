@@ -11,7 +11,7 @@ from zipfile import BadZipFile, ZipFile, ZipInfo
 import orjson
 
 from tondo.features.errors import DamagedData
-from tondo.training.package.own_code.main import ABOUT
+from tondo.training.package.own_code.main import ABOUT, CODE
 
 _PARTS = frozenset(
     {"class", "columns", "load_limit", "memory", "paths", "requirements", "time_limit"}
@@ -36,6 +36,21 @@ def with_about(archive: bytes, **entries: Any) -> bytes:
             data = source.read(name)
             data = orjson.dumps(orjson.loads(data) | entries) if name == ABOUT else data
             target.writestr(ZipInfo(name), data)
+    return content.getvalue()
+
+
+def with_modules(archive: bytes, folder: str, files: Mapping[str, Path]) -> bytes:
+    """The archive with one more folder of code, from which its model imports first."""
+    with ZipFile(BytesIO(archive)) as source:
+        about = orjson.loads(source.read(ABOUT))
+    # The model's class gets a new module name, so that it hides none of the new modules.
+    module, _, name = about["class"].partition(":")
+    entries = {"class": f"tondo_{module}:{name}", "paths": [folder, *about["paths"]]}
+    content = BytesIO(with_about(archive, **entries))
+    with ZipFile(content, "a") as target:
+        target.writestr(ZipInfo(f"{CODE}/tondo_{module}.py"), target.read(f"{CODE}/{module}.py"))
+        for path, file in sorted(files.items()):
+            target.writestr(ZipInfo(f"{CODE}/{folder}/{path}"), file.read_bytes())
     return content.getvalue()
 
 

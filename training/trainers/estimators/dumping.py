@@ -12,6 +12,7 @@ from types import ModuleType
 from typing import Any
 
 from tondo.features.project_folders import import_folders
+from tondo.training.package.mlflow import CODE
 from tondo.training.trainers.estimators.opaque import foreign_code
 
 
@@ -38,12 +39,12 @@ def dump_estimator(estimator: Any, file: Path) -> None:
 
 
 def _is_installed(name: str) -> bool:
-    """Whether a module belongs to Python or to an installed package."""
+    """Whether a module belongs to Python or to an installed package, or comes with the model."""
     file = getattr(sys.modules.get(name), "__file__", None)
     if file is None or name == "__main__":
         return name in sys.stdlib_module_names
     is_standard = Path(file).is_relative_to(sysconfig.get_path("stdlib"))
-    return is_standard or not {"site-packages", "dist-packages"}.isdisjoint(Path(file).parts)
+    return is_standard or not {"site-packages", "dist-packages", CODE}.isdisjoint(Path(file).parts)
 
 
 def _modules_near(names: Sequence[str]) -> list[ModuleType]:

@@ -15,8 +15,10 @@ import orjson
 from tondo.features.errors import BadInput, DamagedData, TondoError, Unfinished
 from tondo.training.caching.values import ValueWriter, read_value
 from tondo.training.package.child import MOST_BYTES, StepTimedOut, ask_child
-from tondo.training.package.mlflow import ARCHIVE
+from tondo.training.package.mlflow import ARCHIVE, CODE
+from tondo.training.package.own_code.archive import with_modules
 from tondo.training.package.reasons import reason
+from tondo.training.packed_files import files_in
 from tondo.training.trainers.given import ImportOptions
 from tondo.training.trainers.port import FittedModel
 
@@ -95,9 +97,14 @@ def unpickled_model(
 
     if file.suffix == ARCHIVE:
         return saved_model(file, dataset, reading)
+    if options.logged.has_code:
+        sys.path.insert(0, str(file.with_name(CODE)))
     with warnings.catch_warnings(record=True, action="always") as caught:
         estimator = _loaded(file, seconds)
     fitted = imported_model(estimator, dataset, options)
+    if options.logged.has_code and fitted.framework == "python":
+        modules = files_in(file.with_name(CODE))
+        fitted = replace(fitted, model=with_modules(fitted.model, CODE, modules))
     versions = {getattr(each.message, "original_sklearn_version", "") for each in caught} - {""}
     remarks = [
         f"it was saved by scikit-learn {version}, whose answers may differ from this version's"
