@@ -19,15 +19,27 @@ import onnxruntime
 import pandas as pd
 import skops.io
 import xgboost
+from onnx import TensorProto, helper, numpy_helper
 from skl2onnx import convert_sklearn
 from skl2onnx.common import data_types
 from sklearn import ensemble, linear_model, preprocessing, tree
-from sklearn.compose import make_column_transformer
+from sklearn.calibration import CalibratedClassifierCV
+from sklearn.compose import TransformedTargetRegressor, make_column_transformer
 from sklearn.impute import SimpleImputer
-from sklearn.model_selection import GridSearchCV
+from sklearn.model_selection import FixedThresholdClassifier, GridSearchCV
+from sklearn.multiclass import OneVsRestClassifier
 from sklearn.pipeline import make_pipeline
 
 ROWS = 300
+UNUSUAL = 1_000
+"""Seeds from here on have rarer objectives, options and input types."""
+ELEMENT_TYPES = (
+    "bool",
+    "float16",
+    "float32",
+    "float64",
+    *(f"{u}int{bits}" for u in ("", "u") for bits in (8, 16, 32, 64)),
+)
 TYPES = {
     **dict.fromkeys(("amount", "price"), float),
     **dict.fromkeys(("items", "store", "stamp"), int),
@@ -64,7 +76,8 @@ class Case:
 
     ``label`` is the source of the family's label, and ``rows`` are its labeled rows. ``answers``
     returns the library's answers: a number for each row, or a dictionary by class. A case with a
-    ``refusal`` may be refused with these words, and has to be if it ``is_ambiguous``.
+    ``refusal`` may be refused with these words, and has to be if it ``is_ambiguous``. ``dtypes``
+    has the NumPy types of inputs that cannot hold every value.
     """
 
     about: list[str]
@@ -77,6 +90,17 @@ class Case:
     answers: Callable[[pd.DataFrame], list[Any]] = list
     refusal: str = ""
     is_ambiguous: bool = False
+    dtypes: dict[str, str] = field(default_factory=dict)
+
+    def fits(self, rows: pd.DataFrame) -> Any:
+        """Which rows NumPy converts to the ``dtypes`` without changing more than last digits."""
+        fits = np.ones(len(rows), bool)
+        for name, dtype in self.dtypes.items():
+            values = np.nan_to_num(rows[name].to_numpy(float))
+            with np.errstate(all="ignore"):
+                cast = values.astype(np.float32).astype(dtype)
+            fits &= np.isfinite(cast) if cast.dtype.kind == "f" else cast == values
+        return fits
 
     def awkward_rows(self) -> pd.DataFrame:
         """Every category, unseen ones, a gap in each column, extremes, and a row of gaps."""
@@ -92,7 +116,23 @@ class Case:
 
 def make_case(seed: int, folder: Path) -> Case:
     """Fits and saves the model of a seed."""
-    return _Maker(seed, folder).case()
+    return (_Maker if seed < UNUSUAL else _UnusualMaker)(seed, folder).case()
+
+
+def weighted_sum(dtypes: dict[str, str], shape: Sequence[int | None] = (None, 1)) -> bytes:
+    """An ONNX model with inputs of these types, which weighs the first by 1, the second by 2, …."""
+    inputs, nodes, weights = [], [], []
+    for n, (name, dtype) in enumerate(dtypes.items(), 1):
+        kind = helper.np_dtype_to_tensor_dtype(np.dtype(dtype))
+        inputs.append(helper.make_tensor_value_info(name, kind, shape))
+        weights.append(numpy_helper.from_array(np.array(n, np.float32), f"weight{n}"))
+        nodes.append(helper.make_node("Cast", [name], [f"float{n}"], to=TensorProto.FLOAT))
+        nodes.append(helper.make_node("Mul", [f"float{n}", f"weight{n}"], [f"term{n}"]))
+    nodes.append(helper.make_node("Sum", [node.output[0] for node in nodes[1::2]], ["y"]))
+    output = helper.make_tensor_value_info("y", TensorProto.FLOAT, shape)
+    graph = helper.make_graph(nodes, "sum", inputs, [output], weights)
+    model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 13)], ir_version=8)
+    return bytes(model.SerializeToString())
 
 
 def draw_rows(seed: int, *, is_family: bool) -> pd.DataFrame:
@@ -467,3 +507,112 @@ class _Maker:
             return [[row[key] for key in sorted(row)] for row in result] if is_map else result
 
         return scores
+
+
+class _UnusualMaker(_Maker):
+    """Adds link functions, offsets, wrappers of estimators, and ONNX inputs of every type."""
+
+    def case(self) -> Case:
+        return self.typed_onnx() if self.library == "onnx" else super().case()
+
+    def typed_onnx(self) -> Case:
+        fields = self.random.sample(["price", "items", "store", "member", "zone"], 3)
+        names = self.random.sample(fields, self.choose(1, 2))
+        dtypes = {name: self.random.choice(ELEMENT_TYPES) for name in names}
+        shape = self.choose((None,), (None, 1))
+        content = weighted_sum({self.prefix + name: t for name, t in dtypes.items()}, shape)
+        rows = draw_rows(self.seed, is_family=True)
+        case = Case([*self.about, str(dtypes)], fields, rows.assign(y=rows["noise"]), "value")
+        case.file, case.options, case.dtypes = self.folder / "model.onnx", {"fill": "0"}, dtypes
+        case.file.write_bytes(content)
+        if not case.fits(rows).all():
+            case.refusal, case.is_ambiguous = "columns=", True
+
+        def answers(rows: pd.DataFrame) -> list[Any]:
+            columns = {name: np.nan_to_num(rows[name].to_numpy(float)) for name in names}
+            feed = {
+                self.prefix + name: values.astype(dtypes[name]).reshape(-1, *shape[1:])
+                for name, values in columns.items()
+            }
+            return list(onnxruntime.InferenceSession(content).run(None, feed)[0].ravel())
+
+        case.answers = answers
+        return case
+
+    def final_step(self, kind: str) -> Any:
+        model = super().final_step(kind)
+        if self.meanings:
+            wrappers = {
+                "calibrated": CalibratedClassifierCV(model, cv=2),
+                "one-vs-rest": OneVsRestClassifier(model),
+            }
+            if len(self.meanings) == 2:
+                wrappers["threshold"] = FixedThresholdClassifier(model, threshold=0.2)
+        else:
+            wrappers = {
+                "log target": TransformedTargetRegressor(model, func=np.log, inverse_func=np.exp),
+                "scaled target": TransformedTargetRegressor(
+                    model, transformer=preprocessing.StandardScaler()
+                ),
+            }
+        return wrappers[self.choose(*wrappers)]
+
+    def offsets(self, labels: Any) -> Any:
+        """Initial scores for training, which no library adds to its predictions."""
+        classes = len(set(labels)) if self.meanings else 1
+        return np.full((len(labels), classes) if classes > 2 else len(labels), 0.3)
+
+    def xgboost(self, labels: Any) -> Any:
+        options = self.choose(
+            {"multi_strategy": "multi_output_tree"},
+            {"num_parallel_tree": 3, "subsample": 0.7},
+            {"booster": "dart", "rate_drop": 0.5},
+            {"booster": "dart", "rate_drop": 0.3, "early_stopping_rounds": 1, "learning_rate": 1.5},
+            {"base_score": 0.2},
+        )
+        if "multi_strategy" in options:  # which cannot split by category
+            self.columns, self.texts = self.numbers, []
+            if self.made.answer == "classes" and len(set(labels)) > 2:
+                self.made.refusal = "joblib"
+        elif not self.meanings:
+            options["objective"] = self.choose(
+                "reg:tweedie", "reg:squaredlogerror", "reg:absoluteerror", "survival:cox"
+            )
+        self.use_categories()
+        kind = xgboost.XGBClassifier if self.meanings else xgboost.XGBRegressor
+        model = kind(n_estimators=8, max_depth=3, n_jobs=1, enable_categorical=True, **options)
+        rows = self.frame(self.training)
+        margin = self.offsets(labels[:200]) if self.choose("margin", "none") == "margin" else None
+        held_out = {"eval_set": [(rows[200:], labels[200:])], "verbose": False}
+        model.fit(rows[:200], labels[:200], base_margin=margin, **held_out)
+        self.made.file = self.folder / f"model.{self.choose('json', 'ubj')}"
+        model.save_model(self.made.file)
+        return self.scores_of(model)
+
+    def lightgbm(self, labels: Any) -> Any:
+        self.use_categories()
+        options = self.choose(
+            {"learning_rate": 1.2},
+            {"linear_tree": True},
+            {"zero_as_missing": True, "extra_trees": True},
+        )
+        if not self.meanings:
+            options["objective"] = self.choose("gamma", "tweedie", "fair", "huber")
+        kind = lightgbm.LGBMClassifier if self.meanings else lightgbm.LGBMRegressor
+        model = kind(n_estimators=12, num_leaves=6, verbose=-1, n_jobs=1, **options)
+        rows = self.frame(self.training)
+        model.fit(
+            rows[:200],
+            labels[:200],
+            init_score=self.offsets(labels[:200])
+            if self.choose("offset", "none") == "offset"
+            else None,
+            eval_set=[(rows[200:], labels[200:])],
+            callbacks=[lightgbm.early_stopping(2, verbose=False)],
+        )
+        if (self.meanings and not self.is_coded) or "stamp" in self.columns:
+            self.pickled(model)
+        else:
+            self.made.file = self.folder / "model.txt"
+            model.booster_.save_model(self.made.file)
+        return self.scores_of(model)

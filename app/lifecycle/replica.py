@@ -48,6 +48,7 @@ from tondo.serving.web.shell import AnsweringApp, EventSink, PredictionApp
 from tondo.serving.web.tier_path import TierPath
 from tondo.training.package import foresee_runtime, input_names, load_package
 from tondo.training.package.columns import category_codes, text_readers
+from tondo.training.package.input_checks import conversions_by_input
 from tondo.training.package.manifest import stored_plan
 from tondo.training.package.memory import give_back
 from tondo.training.package.own_code.values import coding, kinds_of
@@ -117,6 +118,7 @@ class Loader:
             trouble=runtime.trouble,
             check=partial(runtime.check, sample),
             checks_scores=True,
+            conversions=conversions_by_input(manifest.columns),
         )
         if self.inputs is None:
             return loaded

@@ -79,7 +79,10 @@ def importing(
     assert file is not None
     classes = ClassOptions(label, request.positive_class, tuple(request.classes))
     if not is_pickle(file):
-        model = with_inputs_of(file, inputs_of(file), model, plan)
+        inputs = inputs_of(file)
+        if logged.columns:  # MLflow fills the tensor with these, whatever its name is
+            inputs = replace(inputs, tensor="")
+        model = with_inputs_of(file, inputs, model, plan)
     chosen = tuple(filter(None, map(str.strip, request.model_output.split(","))))
     outputs = OutputOptions(model.spine.labels(), chosen)
     options = ImportOptions(request.fill, classes, logged, outputs)
@@ -130,10 +133,11 @@ def with_inputs_of(
 
     Raises BadInput if the file names a column that the family lacks.
     """
-    from tondo.training.package.file_columns import has_names, match_columns
+    from tondo.training.package.file_columns import has_names, match_columns, tensor_columns
 
     columns = _readable_columns(model, plan)
-    if not has_names(inputs.names, columns):
+    names = inputs.names or tensor_columns(inputs.tensor, inputs.count, columns)
+    if not has_names(names, columns):
         return _with_numbers_only(file, inputs.count, model, plan)
     is_declared = model.columns is not None
     optional = [
@@ -142,7 +146,7 @@ def with_inputs_of(
         if not is_declared and (column.length is not None or column.categories is not None)
     ]
     required = [c for c in columns if c not in optional and c.name not in model.left_out]
-    read = match_columns(inputs.names, required, optional)
+    read = match_columns(names, required, optional)
     return replace(model, columns={column.name: column.expr for column in read})
 
 

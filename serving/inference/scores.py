@@ -217,6 +217,7 @@ def infer(
             matrix = tokens_of(tensors, model.texts)
         else:
             matrix = matrix_of(tensors, model.columns, model.codes)
+        _check_conversions(tensors, model)
         scores = predictor.scores(name, model, matrix)
         return Inferred(request, name, str(model.version.version), scores, answer=model.answer)
     except Exception as error:
@@ -226,6 +227,16 @@ def infer(
         request = request or read()
         (constant,) = instead.predictions
         return Inferred(request, name, "0", np.full(request.rows, constant), instead.degradation)
+
+
+def _check_conversions(tensors: Mapping[str, Tensor], model: LoadedModel) -> None:
+    """Raises BadInput for a value that does not fit the type of the model's input."""
+    for name, conversion in model.conversions.items():
+        if name in tensors and len(tensors) == len(model.columns):
+            values = tensors[name].values
+        else:
+            values = tensors[INPUT].values[:, model.columns.index(name)]
+        conversion.check(name, values.tolist())
 
 
 def ready_model(predictor: Predictor, name: str, version: str) -> LoadedModel:

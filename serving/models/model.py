@@ -20,6 +20,7 @@ from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.monitoring.input_counts import Watch
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.columns import ReadTexts
+from tondo.training.package.conversions import Conversion
 from tondo.training.package.many_rows import PrepareMany
 from tondo.training.package.own_code.process import CodeFailed
 
@@ -118,6 +119,8 @@ class LoadedModel:
     check: Check | None = None
     checks_scores: bool = False
     """Whether a request fails if a probability is NaN, not in [0, 1], or classes do not add up."""
+    conversions: Mapping[str, Conversion] = field(default_factory=dict)
+    """The checks of ``prepare`` by input, for requests that supply the inputs themselves."""
 
     def predict(self, matrix: NDArray[np.float32]) -> NDArray[np.float64]:
         """The runtime's scores of a matrix. Raises CodeFailed for an invalid probability."""

@@ -18,14 +18,14 @@ import pytest
 
 import tondo
 from tests.asgi_client import replies
-from tests.generated_models import ROWS, TYPES, Case, make_case
+from tests.generated_models import ROWS, TYPES, UNUSUAL, Case, make_case
 from tests.online_world import Store
 from tests.unit.conftest import Exporter, Sink
 from tondo.app.lifecycle.replica import Loader
 from tondo.app.models.trainers import with_inputs_of
 from tondo.features import FeatureService, RequestView, col
 from tondo.features.clock import SystemClock
-from tondo.features.errors import TondoError
+from tondo.features.errors import BadInput, TondoError
 from tondo.features.library import Library
 from tondo.features.plan import resolve
 from tondo.serving import batch
@@ -140,7 +140,9 @@ def over_http(package: Package, rows: list[dict[str, Any]]) -> list[Any]:
     predictor = Predictor(clock, BufferedLog(Sink()), metrics, cache)
     slots = ModelSlots(predictor, cache, loader.service, lambda _: None)
     app = PredictionApp(predictor, OpenAccess(), metrics)
-    replica = Replica(predictor, slots, app, BufferedLog(Sink()), metrics, package.path / "none")
+    replica = Replica(
+        predictor, slots, app, BufferedLog(Sink()), metrics, package.path.with_name("none")
+    )
     desired = DesiredModel("m", 1, str(package.path), package.digest)
     replica.set_models(DesiredState((desired,), (), 1))
 
@@ -176,6 +178,7 @@ def generated(seed: int, folder: Path) -> tuple[Case, pd.DataFrame, list[Any]]:
     with warnings.catch_warnings(action="ignore"):
         case = make_case(seed, folder)
         rows = case.awkward_rows()
+        rows = rows[case.fits(rows)]
         return case, rows, [] if case.is_ambiguous else case.answers(rows)
 
 
@@ -198,6 +201,14 @@ def check_refusal(case: Case, error: TondoError) -> None:
     assert case.refusal in error.hint, error
 
 
+def check_misfits(case: Case, package: Package) -> None:
+    """Fails unless each row is refused that the types of the model's inputs cannot hold."""
+    rows = case.awkward_rows()
+    for index in np.flatnonzero(~case.fits(rows)):
+        with pytest.raises(BadInput, match="the model reads it as"):
+            in_a_batch(package, table_of(rows.iloc[[index]], case.fields, "form__"))
+
+
 def outcome(seed: int, folder: Path) -> str:
     """Checks one case, and returns the runtime that served it, or "refused"."""
     case, rows, expected = generated(seed, folder)
@@ -209,6 +220,7 @@ def outcome(seed: int, folder: Path) -> str:
             return "refused"
         assert not case.is_ambiguous, "the model was accepted although its classes are not known"
         check_answers(in_a_batch(package, table_of(rows, case.fields, "form__")), expected, rows)
+        check_misfits(case, package)
         if seed % 3 == 0:
             answers = over_http(package, rows.to_dict("records"))
             check_answers(answers, expected * 2, pd.concat([rows, rows]))
@@ -234,6 +246,18 @@ def test_generated_models_answer_as_in_their_library(seeds: range, tmp_path: Pat
     print(dict(outcomes))
     assert outcomes["refused"] < len(seeds) / 4
     assert outcomes["python"] < len(seeds) / 3
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(UNUSUAL + n, marks=pytest.mark.thorough if n < 15 else pytest.mark.release)
+        for n in range(150)
+    ],
+)
+def test_unusual_models_answer_as_in_their_library(seed: int, tmp_path: Path) -> None:
+    """With link functions, offsets, wrapped estimators, and ONNX inputs of every type."""
+    outcome(seed, tmp_path / "case")
 
 
 @pytest.mark.parametrize(

@@ -36,6 +36,7 @@ from tondo.features.naming import did_you_mean
 from tondo.features.plan import ServicePlan
 from tondo.features.resolution import over_outputs
 from tondo.training.package.arrays import Floats, Matrix
+from tondo.training.package.conversions import Conversion
 from tondo.training.package.reasons import reason
 from tondo.training.package.unknown import UNKNOWN
 
@@ -67,6 +68,7 @@ class MatrixColumn:
     ``length`` is None for single values, else the number of inputs for a list; 0 means that only
     the data determines it. ``categories`` is None for numbers, else the texts that the model knows,
     the most frequent first. A text with a ``tokenizer`` fills ``length`` inputs with its tokens.
+    An imported model that reads another type than the family has needs a ``conversion``.
     """
 
     name: str
@@ -74,6 +76,7 @@ class MatrixColumn:
     length: int | None = None
     categories: tuple[str, ...] | None = None
     tokenizer: str | None = None
+    conversion: Conversion | None = None
 
 
 def matrix_columns(
@@ -419,12 +422,17 @@ def tokenizer_of(data: str, most: int) -> Tokenize:
     return tokenize
 
 
-def _matrix_with_lists(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
+def error_types(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> list[type[FeatureError]]:
+    """The error of a request for each column, if the model cannot read its value."""
     requested = {
         f"{part.view.name}__{feature}" for part in plan.requests for feature in part.features
     }
-    # Clients can mend only the lists that they send. For others, a model's fallback answers.
-    errors = [BadInput if requested.intersection(c.expr.names()) else DamagedData for c in columns]
+    # Clients can correct only the values that they send. For others, a model's fallback answers.
+    return [BadInput if requested.intersection(c.expr.names()) else DamagedData for c in columns]
+
+
+def _matrix_with_lists(plan: ServicePlan, columns: Sequence[MatrixColumn]) -> PrepareRows:
+    errors = error_types(plan, columns)
 
     def inputs_of(row: Sequence[Any]) -> list[object]:
         inputs = []

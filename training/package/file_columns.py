@@ -14,6 +14,12 @@ _ITEM = re.compile(r"(.+?)(?:\[(\d+)\]|[._](\d+))")
 """An item of a list. XGBoost allows no brackets in names."""
 _MADE_UP = ("f", "Column_", "")
 """What libraries put before the position of a column that has no name."""
+_GENERIC = re.compile(
+    r".*(input|feature|tensor|matrix|placeholder|onnx::|serving_default).*"
+    r"|(l_)?([a-z]|xs|xb|in|inp|args?|batch|data|feats?|obs|rows?|samples?|src|values?|x_(in|train|test))?[\W\d_]*",
+    re.IGNORECASE,
+)
+"""What people and exporters call a tensor without saying which column it holds."""
 _SHOWN = 20
 
 
@@ -26,6 +32,19 @@ def are_positions(names: Sequence[str]) -> bool:
 def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
     """Whether a file names its columns. Names like f0 count if the family has them too."""
     return not are_positions(names) or bool(names and {*names} <= _spellings(columns).keys())
+
+
+def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> list[str]:
+    """The columns that a model's only input tensor names; empty if it reads them by position.
+
+    ``width`` is its number of columns, 0 if it does not say.
+    """
+    column, is_generic = _spellings(columns).get(name), _GENERIC.fullmatch(name)
+    if column is None:
+        return [name] if width == 1 and not is_generic else []
+    if column.length is not None:
+        return [f"{name}[{item}]" for item in range(width or 1)]
+    return [name] if width == 1 or not (width or is_generic) else []
 
 
 def match_columns(
@@ -75,10 +94,10 @@ def _spellings(columns: Sequence[MatrixColumn]) -> dict[str, MatrixColumn]:
         spelt = [output, f"{view}:{feature}", *([feature] if features[feature] == 1 else [])]
         for name in spelt:
             known.setdefault(name, column)
-    for column in columns:  # LightGBM replaces spaces in names, and skl2onnx all punctuation
-        for pattern in (" ", r"\W"):
-            known.setdefault(re.sub(pattern, "_", column.name), column)
-    return known
+    # LightGBM replaces spaces in names, and skl2onnx all punctuation. That can make names equal.
+    sanitized = {(re.sub(p, "_", c.name), c.name) for c in columns for p in (" ", r"\W")}
+    counts = Counter(spelling for spelling, _ in sanitized)
+    return {spelling: known[name] for spelling, name in sanitized if counts[spelling] == 1} | known
 
 
 def _place(name: str, known: Mapping[str, MatrixColumn]) -> tuple[MatrixColumn, int] | None:

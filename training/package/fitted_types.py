@@ -19,7 +19,9 @@ from tondo.features.language.expressions import Col, Expr, fits
 from tondo.features.language.types import infer
 from tondo.features.plan import ServicePlan
 from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, computed, output_types
+from tondo.training.package.conversions import Conversion
 from tondo.training.package.file_columns import listed
+from tondo.training.package.input_checks import check_table
 
 _BOOLS = {"true": 1, "false": 0}
 
@@ -57,7 +59,38 @@ def as_numbers(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
             "Save the encoder with the model in a scikit-learn pipeline, or compute the numbers "
             "with columns= in model.py.",
         )
-    return numbers
+    return replace(numbers, conversion=Conversion(column.expr))
+
+
+def as_type(
+    column: MatrixColumn,
+    dtype: str,
+    rows: FamilyRows,
+    *,
+    via: str = "float64",
+    allows_missing: bool = True,
+) -> MatrixColumn:
+    """The column for a model that reads numbers of a NumPy type; see ``Conversion``.
+
+    Raises BadInput if that would change one of the family's values.
+    """
+    source = column.conversion.source if column.conversion else column.expr
+    conversion = Conversion(source, dtype, via, allows_missing)
+    column = replace(as_numbers(column, rows), conversion=conversion)
+    check_table(rows.plan, [column], rows.table)
+    return column
+
+
+def as_texts(column: MatrixColumn, rows: FamilyRows) -> MatrixColumn:
+    """The column for a model that reads texts. Raises BadInput unless it has texts or integers."""
+    dtype = rows.dtype(column)
+    if dtype not in (TEXT, "int"):
+        raise BadInput(
+            f"the model reads {column.name} as text, but the family has values of type {dtype}, "
+            "which can be written in several ways",
+            "Compute the text that the model was fitted on, with columns= in model.py.",
+        )
+    return column if dtype == TEXT else replace(column, expr=column.expr.cast(str))
 
 
 def as_categories(

@@ -45,10 +45,14 @@ _ANY_WIDTH = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class FileInputs:
-    """The names of a model file's inputs, if it has any, and their number, 0 if it is unknown."""
+    """The names of a model file's inputs, if it has any, and their number, 0 if it is unknown.
+
+    If all inputs are in one tensor, ``tensor`` is its name.
+    """
 
     names: tuple[str, ...]
     count: int
+    tensor: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +104,7 @@ def inputs_of(path: Path) -> FileInputs:
     Raises as ``take_in``. Afterwards it is safe to read the file as plain data.
     """
     data = orjson.loads(_ask(path))
-    return FileInputs(tuple(data["names"]), data["count"])
+    return FileInputs(tuple(data["names"]), data["count"], data["tensor"])
 
 
 def _ask(path: Path, *arguments: str) -> bytes:
@@ -152,12 +156,13 @@ def inspected(path: Path) -> FileInputs:
     count = len(names)
     _refuse_unsupported(kind, path)
     if kind == "onnx":
-        from tondo.training.package.onnx_inputs import input_columns
+        from tondo.training.package.onnx_inputs import input_columns, only_input
 
         count = len(input_columns(path.read_bytes()))
         with tempfile.TemporaryDirectory() as folder:
             _checked_onnx(path, Path(folder), Expected(count or _ANY_WIDTH))
-    elif kind != "torch":
+        return FileInputs(tuple(names), count, only_input(path.read_bytes()))
+    if kind != "torch":
         if kind == "xgboost":
             with suppress(LookupError, TypeError, ValueError):  # the check below gives the reason
                 count = int(read_booster(path)["learner"]["learner_model_param"]["num_feature"])

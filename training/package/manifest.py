@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, fields, replace
 from typing import Any
 
 import orjson
@@ -15,6 +15,7 @@ from tondo.features.plan import ServicePlan
 from tondo.features.serial import canonical, from_data, to_data
 from tondo.training.package.answer import Answer, answer_of
 from tondo.training.package.columns import OTHER, MatrixColumn
+from tondo.training.package.conversions import Conversion
 
 FORMATS = (1, 2, 3)
 """Format 2 has answers of several numbers, categories, or texts, which earlier releases misread.
@@ -75,6 +76,10 @@ class Manifest:
             "columns": [column_data(column) for column in self.columns],
             "parity": asdict(self.parity),
         }
+        if conversions := {
+            c.name: _conversion_data(c.conversion) for c in self.columns if c.conversion
+        }:
+            data["conversions"] = conversions
         return data | ({"tzdata": self.tzdata} if uses_zones(data) else {})
 
 
@@ -84,6 +89,11 @@ def column_data(column: MatrixColumn) -> list[Any]:
     while data[-1] is None:
         data.pop()
     return data
+
+
+def _conversion_data(conversion: Conversion) -> dict[str, Any]:
+    data = {field.name: getattr(conversion, field.name) for field in fields(conversion)}
+    return data | {"source": to_data(conversion.source)}
 
 
 _PLAIN = (
@@ -103,7 +113,14 @@ def manifest_of(data: Mapping[str, Any]) -> Manifest:
             "Upgrade if a newer version made the package. Otherwise train the model again.",
         )
     try:
-        columns = tuple(_column(*column) for column in data["columns"])
+        conversions = {
+            name: Conversion(**entry | {"source": from_data(entry["source"])})
+            for name, entry in dict(data.get("conversions", {})).items()
+        }
+        columns = tuple(
+            replace(_column(*column), conversion=conversions.get(column[0]))
+            for column in data["columns"]
+        )
         plain = {name: data[name] for name in _PLAIN}
         plan, parity = stored_plan(data["plan"]), Parity(**data["parity"])
         answer = answer_of(data)

@@ -5,6 +5,7 @@ A text arrives as its code, and is looked up among the texts that the model comp
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -40,6 +41,15 @@ class InputColumn:
         return self.texts is None and self.element_type not in _FLOATS
 
     @property
+    def dtype(self) -> str:
+        """The NumPy name of its numeric type. Raises DamagedData if NumPy has no such type."""
+        name = TensorProto.DataType.Name(self.element_type).lower()
+        if not re.fullmatch(r"bool|double|float(16)?|u?int(8|16|32|64)", name):
+            what = f"the input {self.name} has the type {name}, which is not supported"
+            raise DamagedData(what, "Export the model with float32 inputs.")
+        return str(helper.tensor_dtype_to_np_dtype(self.element_type).name)
+
+    @property
     def is_float32(self) -> bool:
         """Whether it has the type of the matrix."""
         return bool(self.element_type == TensorProto.FLOAT)
@@ -63,6 +73,12 @@ def named_inputs(content: bytes) -> list[str]:
     except DecodeError:
         return []  # the check of its structure says so
     return [name for entry in inputs for name in _names(entry, 1)] if len(inputs) > 1 else []
+
+
+def only_input(content: bytes) -> str:
+    """The name of a model's only input; "" if it has several."""
+    inputs = graph_inputs(onnx.load_model_from_string(content).graph)
+    return str(inputs[0].name) if len(inputs) == 1 else ""
 
 
 def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:

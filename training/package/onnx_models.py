@@ -15,6 +15,7 @@ from tondo.training.package.answer import Answer
 from tondo.training.package.onnx_inputs import graph_inputs, require_opset
 from tondo.training.package.output_matching import (
     OutputOptions,
+    check_chosen_levels,
     chosen_outputs,
     main_output,
     match_outputs,
@@ -62,6 +63,7 @@ def served_outputs(content: bytes, answer: Answer, options: OutputOptions) -> li
         chosen_outputs([each.name for each in graph.output], options)
         if len(options.chosen) not in (1, len(answer.names)):
             raise unmatched_outputs([each.name for each in graph.output], answer)
+        check_chosen_levels(answer, options)
         return list(options.chosen)
     maps = {node.output[0] for node in graph.node if node.op_type == "ZipMap"}
     widths = {

@@ -29,9 +29,12 @@ _AUXILIARY = re.compile(
 """Outputs that come with a prediction, but are not the prediction."""
 _POSITIVE = (*TRUE_WORDS, "positive", "pos")
 _LEVEL = re.compile(
-    r"(?<![a-z0-9.])(?:(?:q|p|quantile|percentile)[_ =]?(\d*\.?\d+)|(0?\.\d+)|(\d*\.?\d+)%|^(\d+)$)"
+    r"(?<![a-z0-9.])(?:(?:q|p|pct|perc|percentile|quant|quantile|alpha|tau)[-_ =]?(\d*\.?\d+)"
+    r"|(0?\.\d+)|(\d*\.?\d+)(?:%|th|pct)|^(\d+)$)"
     r"(?![a-z\d.])"
 )
+_DECIMAL_POINT = re.compile(r"((?<![\d.])(?<!output_)0|\b[qp]\d\d?(?=[_p]5$))[_p](?=\d)")
+"""Exporters replace the point in a name: q0_25, q0p25, p97_5."""
 _READINGS: tuple[Callable[[str], float], ...] = (
     lambda digits: int(digits) / 100,  # p5, p50, p95
     lambda digits: float(f"0.{digits}"),  # q025, q5, q975
@@ -65,6 +68,14 @@ def chosen_outputs(names: Sequence[str], options: OutputOptions) -> tuple[int, .
     return tuple(map(names.index, chosen))
 
 
+def check_chosen_levels(answer: Answer, options: OutputOptions) -> None:
+    """Raises BadInput if the option chooses outputs that name other quantiles than the family's."""
+    # Exporters give outputs bare numbers as names, and the option is the way to accept those.
+    is_numbered = any(name.isdecimal() for name in options.chosen)
+    if answer.kind == "quantiles" and not is_numbered:
+        _match_levels(options.chosen, answer)
+
+
 def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) -> tuple[int, ...]:
     """For each part of the answer, the index of its output; empty if the names do not decide.
 
@@ -73,6 +84,7 @@ def match_outputs(names: Sequence[str], answer: Answer, options: OutputOptions) 
     if options.chosen:
         if len(options.chosen) != (len(answer.names) or 1):
             raise unmatched_outputs(names, answer)
+        check_chosen_levels(answer, options)
         return chosen_outputs(names, options)
     if answer.kind == "quantiles" and (indexes := _match_levels(names, answer)):
         return indexes
@@ -188,7 +200,7 @@ def _subject(name: str) -> str:
 
 def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
     """The outputs with the family's quantiles. Raises BadInput if they name others."""
-    texts = [_level_text(name) for name in names]
+    texts = _level_texts(names)
     first = int(texts[0]) if texts[0].isdecimal() else 0
     is_counting = texts == [str(first + index) for index in range(len(names))]
     if is_counting and (len(names) > 1 or names[0].isdecimal()):  # q1, q2, q3
@@ -209,8 +221,21 @@ def _match_levels(names: Sequence[str], answer: Answer) -> tuple[int, ...]:
     return ()
 
 
+def _level_texts(names: Sequence[str]) -> list[str]:
+    """The digits of the level in each name; "" if it has none."""
+    texts = [_level_text(name) for name in names]
+    # Any numbers are percentiles if they lie around the median, as in price_25 and price_75.
+    numbers = ["".join(re.findall(r"\d+", name)[-1:]) for name in names]
+    values = sorted(int(number) for number in numbers if number)
+    if len(set(values)) > 1 and (values[0] + values[-1] == 100 or 50 in values):
+        return [text or number for text, number in zip(texts, numbers, strict=True)]
+    return texts
+
+
 def _level_text(name: str) -> str:
-    match = _LEVEL.search(name.lower())
+    name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name).lower()  # priceP90
+    name = re.sub(_DECIMAL_POINT, r"\1.", name)
+    match = _LEVEL.search(name)
     return match[match.lastindex or 0] if match else "0.5" if "median" in _words(name) else ""
 
 

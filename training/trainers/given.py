@@ -31,7 +31,7 @@ from tondo.training.package.columns import (
     matrix_of_columns,
 )
 from tondo.training.package.file_columns import listed
-from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
+from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers, as_type
 from tondo.training.package.intake import KINDS, Expected, GivenModel, take_in
 from tondo.training.package.mlflow import Logged
 from tondo.training.package.output_matching import (
@@ -222,7 +222,8 @@ def _check_count(count: int, columns: Sequence[MatrixColumn]) -> None:
         )
 
 
-def _check_levels(levels: Sequence[float], answer: Answer) -> None:
+def check_levels(levels: Sequence[float], answer: Answer) -> None:
+    """Raises BadInput if a model was fitted for other quantile levels than the family has."""
     family = [float(name) for name in answer.names] if answer.kind == "quantiles" else []
     if levels and family and np.round(sorted(levels), 6).tolist() != sorted(family):
         raise BadInput(
@@ -235,7 +236,7 @@ def _check_levels(levels: Sequence[float], answer: Answer) -> None:
 def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     learner, inputs = read_booster(file)["learner"], _by_input(dataset.columns)
     _check_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
-    _check_levels(xgboost_files.quantile_levels(learner), dataset.answer)
+    check_levels(xgboost_files.quantile_levels(learner), dataset.answer)
     categories = xgboost_files.stored_categories(learner, lambda at: rows.distinct(inputs[at]))
     attributes = learner.get("attributes", {})
     best = None if "scikit_learn" in attributes else attributes.get("best_iteration")
@@ -247,7 +248,7 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     for objective in lightgbm_files.field(text, "objective")[:1]:
         lightgbm_files.check_objective(objective, dataset.answer)
     _check_count(len(lightgbm_files.field(text, "feature_names")), dataset.columns)
-    _check_levels(lightgbm_files.quantile_levels(text), dataset.answer)
+    check_levels(lightgbm_files.quantile_levels(text), dataset.answer)
     categories = lightgbm_files.stored_categories(text, _by_input(dataset.columns), rows)
     columns = _typed(dataset.columns, categories, rows)
     inputs, is_moved = _by_input(columns), np.zeros(len(rows.table), bool)
@@ -303,8 +304,12 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     whole = [index for index, each in enumerate(inputs) if each.is_whole]
     columns, missing, remarks = {}, {}, []
     for each, column in zip(inputs, family, strict=True):
-        if each.texts is None:
+        if each.is_float32:
             columns[column.name] = as_numbers(column, rows)
+            continue
+        if each.texts is None:
+            if column.name not in columns:  # a list fills several inputs
+                columns[column.name] = as_type(column, each.dtype, rows, via="float32")
             continue
         present = set(rows.distinct(column))
         names = [name for name in _MISSING_TEXTS if name in each.texts and name not in present]
@@ -319,19 +324,24 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
             remarks.append(f"a missing {each.name} is read as an empty text")
         elif "" in each.texts:
             missing[each.name] = UNSEEN
+    for dtype, digits in (("float16", "three"), ("float64", "seven")):
+        if names := [each.name for each in inputs if each.texts is None and each.dtype == dtype]:
+            remarks.append(
+                f"its {dtype} inputs are rounded to about {digits} digits: {listed(names)}"
+            )
     return _Reading(tuple(columns.values()), remarks, missing, whole)
 
 
 def _check_onnx_precision(
     file: Path, dataset: Dataset, columns: Sequence[MatrixColumn], expected: Expected
 ) -> str:
-    """Compares a model of doubles or integers on validation rows as they are, and in float32."""
+    """Compares a model of doubles or integers on the family's rows as they are, and in float32."""
     from tondo.training.package.onnx_inputs import input_columns, with_one_input
     from tondo.training.package.onnx_models import with_scores_last
 
     content = file.read_bytes()
     inputs = input_columns(content, expected.columns)
-    exact = _exact_matrix(columns, FamilyRows(dataset.plan, dataset.validate.table))
+    exact = _exact_matrix(columns, family_rows(dataset))
     exact = np.where(np.isnan(exact), np.array(expected.fill, np.float32), exact)
     with np.errstate(over="ignore"):
         rounded = exact.astype(np.float32).astype(np.float64)
@@ -348,7 +358,12 @@ def _check_onnx_precision(
 
 
 def _read_torch(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
-    return _Reading(dataset.columns)
+    texts = [column.name for column in dataset.columns if column.categories is not None]
+    remark = (
+        f"the file does not name the categories of {listed(texts)}, so they are numbered by their "
+        "frequency in the family's training rows; it must have been trained on the same rows"
+    )
+    return _Reading(dataset.columns, [remark] if texts else [])
 
 
 _READERS = {
@@ -357,6 +372,19 @@ _READERS = {
     "torch": _read_torch,
     "xgboost": _read_xgboost,
 }
+
+
+def _check_fill(value: float, column: MatrixColumn) -> None:
+    if column.conversion is None:
+        return
+    try:
+        column.conversion.check(column.name, [value])
+    except BadInput:
+        raise BadInput(
+            f"--fill {value:g} does not fit {column.name}, which the model reads as "
+            f"{column.conversion.dtype}",
+            "Write --fill median, or --fill 0.",
+        ) from None
 
 
 def _fill(fill: str, rows: Matrix, reading: _Reading) -> tuple[float, ...]:
@@ -370,6 +398,8 @@ def _fill(fill: str, rows: Matrix, reading: _Reading) -> tuple[float, ...]:
         except ValueError:
             what = f"--fill={fill} is neither a number nor median"
             raise BadInput(what, "Write --fill median, or --fill 0.") from None
+        for column in reading.columns:
+            _check_fill(float(fill), column)
     for index in reading.whole_numbers:
         values[index] = float(np.trunc(values[index]))
     # A missing text has the code after the last category.

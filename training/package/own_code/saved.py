@@ -25,12 +25,15 @@ class Saved:
     def predict(self, rows: Any) -> Any:
         """A number for each row, or several; with the index and names that the model gives them."""
         answers = self._model.predict(self._as_signed(rows))
+        first = answers[0] if isinstance(answers, list) else answers
+        if hasattr(first, "_fields") or getattr(getattr(first, "dtype", None), "names", None):
+            return answers  # named tuples and record arrays, which the caller reads by name
         if isinstance(answers, Mapping):  # tensors by name
             tensors = {name: _flat(values, len(rows)) for name, values in answers.items()}
             first, *others = tensors.values()
             answers = pd.DataFrame(tensors) if others or first.ndim == 1 else first
-        elif isinstance(answers, list) and isinstance(answers[0], Mapping):
-            answers = pd.DataFrame(answers)
+        elif isinstance(answers, list) and isinstance(first, (Mapping, pd.Series)):
+            answers = pd.DataFrame([dict(row) for row in answers])
         if isinstance(answers, (pd.Series, pd.DataFrame)) or hasattr(answers, "columns"):
             _check_numbers(np.asarray(answers).ravel()[:1].tolist())
             return answers
@@ -45,7 +48,10 @@ class Saved:
         specs = self._inputs.inputs
         if self._inputs.is_tensor_spec():
             if len(specs) == 1:
-                return _numbers_as(rows.to_numpy(np.float64), specs[0].type, "the input")
+                (spec,) = specs
+                tensor = _numbers_as(rows.to_numpy(np.float64), spec.type, "the input")
+                tensor = tensor.ravel() if len(spec.shape) == 1 else tensor
+                return {spec.name: tensor} if spec.name else tensor
             return {spec.name: _tensor(rows[spec.name], spec) for spec in specs}
         names = [spec.name for spec in specs] if self._inputs.has_input_names() else rows.columns
         columns = {

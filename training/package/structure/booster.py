@@ -104,7 +104,11 @@ def _check_sizes(tree: Data, columns: int) -> None:
     nodes = int(parameters["num_nodes"])
     _equal("num_feature of a tree", int(parameters["num_feature"]), columns)
     if nodes < 1 or int(parameters.get("size_leaf_vector", 1)) > 1:
-        raise DamagedData("one of its trees is empty, or has several scores per leaf")
+        raise DamagedData(
+            "one of its trees is empty, or has several scores per leaf",
+            "If it was fitted with multi_strategy='multi_output_tree', save the estimator with "
+            "joblib. Otherwise save it again.",
+        )
     for name in _BY_NODE:
         _equal(name, len(tree[name]), nodes)
     # There is a list of categories for each node that decides by them.

@@ -12,7 +12,13 @@ import numpy as np
 from tondo.features.errors import BadInput
 from tondo.training.package import lightgbm_files, xgboost_files
 from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn
-from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers
+from tondo.training.package.fitted_types import (
+    FamilyRows,
+    as_categories,
+    as_numbers,
+    as_texts,
+    as_type,
+)
 from tondo.training.package.structure.ubjson import read_ubjson
 from tondo.training.trainers.estimators.readers import Reader, readers_behind_code
 
@@ -53,9 +59,16 @@ def forms_of(
             if len({each is None for each in encoded[name] if _is_missing(each)}) > 1:
                 remarks.append(f"it tells None from NaN in {name}, and gets NaN if that is missing")
         else:
+            if signature.get(name) in ("integer", "long", "float", "double"):
+                column = as_numbers(column, rows)
+            elif signature.get(name) == "string" and not all(map(_reads_numbers, own)):
+                column = as_texts(column, rows)
             column, form = _plain(column, own, rows)
             if name in signature and rows.dtype(column) in NUMERIC:
-                form = _signed(signature[name], rows.dtype(column), own) or form
+                dtype = "int" if column.conversion else rows.dtype(column)  # codes as text
+                form = _signed(signature[name], dtype, own) or form
+            if form and form["dtype"] == "int64":
+                column = as_type(column, "int64", rows)
         converted.append(column)
         if form:
             forms[name] = form
@@ -97,6 +110,24 @@ def split_thresholds(readers: Sequence[Reader]) -> dict[str, list[float]]:
             if name := _name(reader, index):
                 thresholds[name].append(threshold)
     return thresholds
+
+
+def quantile_levels(estimator: Any) -> list[float]:
+    """The quantile levels that an estimator was fitted for; empty if it names none."""
+    if hasattr(estimator, "steps"):
+        return quantile_levels(estimator.steps[-1][1])
+    for attribute in ("best_estimator_", "regressor_", "final_estimator_"):
+        if hasattr(estimator, attribute):
+            return quantile_levels(getattr(estimator, attribute))
+    library = Reader(estimator, ()).library
+    if library == "lightgbm":
+        return lightgbm_files.quantile_levels(lightgbm_text(estimator))
+    if library == "xgboost":
+        return xgboost_files.quantile_levels(_learner(estimator))
+    is_linear = type(estimator).__name__ == "QuantileRegressor"
+    if library == "sklearn" and (is_linear or getattr(estimator, "loss", "") == "quantile"):
+        return [estimator.quantile if hasattr(estimator, "quantile") else estimator.alpha]
+    return []
 
 
 def _splits(reader: Reader) -> Iterator[tuple[int, float]]:
@@ -213,6 +244,12 @@ def _encoded(
         column = as_categories(column, known, rows)
         return column, {**_spelled("object", column, known), "none": is_none}
     column = as_numbers(column, rows)
+    integers = {each for each in known if isinstance(each, int)}
+    if len(set(map(float, integers))) < len(integers):  # float64 cannot tell these ids apart
+        raise BadInput(
+            f"the model's categories of {column.name} need more digits than float64 has",
+            "Fit the encoder on these ids as strings.",
+        )
     if categories.dtype == object:
         return column, {"dtype": "object", "none": is_none}
     return column, {"dtype": "float32"} if categories.dtype == np.float32 else None

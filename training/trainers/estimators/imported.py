@@ -27,6 +27,7 @@ from tondo.training.trainers.estimators.forms import (
     encoder_categories,
     forms_of,
     lightgbm_text,
+    quantile_levels,
     xgboost_booster,
 )
 from tondo.training.trainers.estimators.opaque import why_opaque
@@ -37,7 +38,13 @@ from tondo.training.trainers.estimators.readers import (
     used_names,
 )
 from tondo.training.trainers.estimators.reference import Reference
-from tondo.training.trainers.given import MEDIAN, ImportOptions, family_rows, file_model
+from tondo.training.trainers.given import (
+    MEDIAN,
+    ImportOptions,
+    check_levels,
+    family_rows,
+    file_model,
+)
 from tondo.training.trainers.port import FittedModel
 from tondo.training.trainers.sklearn import Usage, check_probabilities, model_of
 
@@ -49,6 +56,8 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     """The model of an estimator or a booster. Raises BadInput if it does not fit the family."""
     library, is_booster = Reader(estimator, ()).library, type(estimator).__name__ == "Booster"
     _check_method(options.logged.method, dataset)
+    if dataset.answer.kind == "quantiles":
+        check_levels(quantile_levels(estimator), dataset.answer)
     names = input_names_of(estimator)
     names = names if has_names(names, dataset.inputs) else []
     used = used_names(estimator, names) if names else []

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
@@ -14,9 +15,13 @@ import yaml
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
+from tondo.training.package.columns import MatrixColumn
+from tondo.training.package.file_columns import tensor_columns
+from tondo.training.package.fitted_types import FamilyRows, as_texts, as_type
 from tondo.training.package.own_code import saved as served
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.packed_files import files_in
+from tondo.training.trainers.given import family_rows
 from tondo.training.trainers.own_code import packed_code
 from tondo.training.trainers.port import FittedModel
 
@@ -25,6 +30,13 @@ if TYPE_CHECKING:
 
 _TEXTS = "transformers"
 _MEMORY, _TIME_LIMIT = 8_000_000_000, 30 * SECOND
+_DTYPES = {
+    "boolean": "bool",
+    "integer": "int32",
+    "long": "int64",
+    "float": "float32",
+    "double": "float64",
+}
 Reading = Callable[["Dataset", Sequence[str], int | None], "Dataset"]
 """Chooses what a model reads, by the names of its columns or by their number."""
 
@@ -39,7 +51,7 @@ def saved_model(archive: Path, dataset: Dataset, reading: Reading) -> FittedMode
         if _TEXTS in about["flavors"]:
             kind, read = "Labels", _text_in(dataset)
         else:
-            kind, read = "Saved", reading(dataset, *_inputs(about))
+            kind, read = "Saved", _with_signature(about, dataset, reading)
         listed = (folder / "requirements.txt").read_text().splitlines()
         limits = {
             "class": f"saved:{kind}",
@@ -64,10 +76,32 @@ def _text_in(dataset: Dataset) -> Dataset:
     return replace(dataset, inputs=texts)
 
 
-def _inputs(about: Mapping[str, Any]) -> tuple[list[str], int | None]:
-    """The names of the columns that a model reads, and how many a tensor has, if it says that."""
-    signature = about.get("signature") or {}
-    inputs = json.loads(signature.get("inputs") or "[]")
-    if len(inputs) == 1 and inputs[0]["type"] == "tensor":
-        return [], inputs[0]["tensor-spec"]["shape"][-1]
-    return [str(each["name"]) for each in inputs if "name" in each], None
+def _with_signature(about: Mapping[str, Any], dataset: Dataset, reading: Reading) -> Dataset:
+    """The dataset with the inputs of a model's signature, converted to its types."""
+    specs = json.loads((about.get("signature") or {}).get("inputs") or "[]")
+    names, count = [str(spec["name"]) for spec in specs if "name" in spec], len(specs) or None
+    is_one_tensor = len(specs) == 1 and specs[0]["type"] == "tensor"
+    if is_one_tensor:
+        shape = specs[0]["tensor-spec"]["shape"]
+        width = max(shape[-1], 0) if len(shape) > 1 else 1
+        names, count = tensor_columns("".join(names), width, dataset.inputs), width or None
+    dataset, rows = reading(dataset, names, count), family_rows(dataset)
+    if not specs:
+        return dataset
+    pairs = zip(
+        dataset.inputs, specs * len(dataset.inputs) if is_one_tensor else specs, strict=True
+    )
+    return replace(dataset, inputs=tuple(_converted(column, spec, rows) for column, spec in pairs))
+
+
+def _converted(column: MatrixColumn, spec: Mapping[str, Any], rows: FamilyRows) -> MatrixColumn:
+    """The column for one input of a signature. Raises BadInput if its values do not fit."""
+    kind = spec["type"]
+    if kind == "string":
+        return as_texts(column, rows)
+    item = spec["items"]["type"] if kind == "array" else kind
+    dtype = spec["tensor-spec"]["dtype"] if kind == "tensor" else _DTYPES.get(item, "")
+    if not re.fullmatch(r"bool|(u?int|float)\d+", dtype):
+        return column
+    allows_missing = dtype.startswith("float") or kind in ("array", "boolean")
+    return as_type(column, dtype, rows, allows_missing=allows_missing)

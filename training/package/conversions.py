@@ -1,0 +1,96 @@
+"""Decides whether a value survives the conversion to the type of an imported model's input."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import cache
+from typing import Any
+
+import numpy as np
+
+from tondo.features.errors import BadInput, FeatureError, ValueStateError
+from tondo.features.language.compile_row import compile_row
+from tondo.features.language.expressions import Col, Expr
+
+_EXACT = {"float32": 2**24, "float64": 2**53}
+"""Each type holds all integers below its limit."""
+_CONVERT = (
+    "Correct the value, or convert the column with columns= in model.py (floor, clip, fill_null) "
+    "and import the model again."
+)
+_TOO_LARGE = {
+    "float32": "Call the model from a class for custom_model, which gets float64.",
+    "float64": "Make the column a text with cast(str), and parse it in a class for custom_model.",
+}
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Conversion:
+    """How the values of ``source`` reach a model: in a matrix of ``via``, and then as ``dtype``.
+
+    Both are names of NumPy types. The only change allowed is rounding to a float type.
+    """
+
+    source: Expr
+    dtype: str = "float64"
+    via: str = "float64"
+    allows_missing: bool = True
+
+    def check(self, name: str, values: Iterable[Any], error: type[FeatureError] = BadInput) -> None:
+        """Raises ``error`` for the first value, or item of a list, that would become another."""
+        is_whole, low, high = _range(self.dtype)
+        largest, exact = _range(self.via)[2], _EXACT[self.via]
+        for value in values:
+            if isinstance(value, list | tuple):
+                self.check(name, value, error)
+                continue
+            is_text = isinstance(value, str)
+            number = _parse(value) if is_text else value
+            if number is None or math.isnan(number):
+                if is_text and value.strip():
+                    raise error(f"{name} has {value!r}, but the model reads a number", _CONVERT)
+                if not self.allows_missing:
+                    what = f"{name} has a missing value, but the model reads it as {self.dtype}"
+                    raise error(what, _CONVERT)
+            elif not low <= number <= high or (is_whole and number % 1):
+                what = f"{name} has {value!r}, but the model reads it as {self.dtype}"
+                raise error(what, _CONVERT)
+            elif abs(number) > largest or (
+                is_whole and abs(number) >= exact and self._is_rounded(value, number)
+            ):
+                raise error(
+                    f"{name} has {value!r}, which needs more digits than {self.via} has, the type "
+                    "in which the model's inputs are passed",
+                    _TOO_LARGE[self.via],
+                )
+
+    def _is_rounded(self, value: Any, number: float) -> bool:
+        if isinstance(value, str) and abs(number) >= _EXACT["float64"]:
+            return True  # parsing may have rounded it already
+        return bool(np.array(float(number), self.via).item() != number)
+
+
+@cache
+def _range(dtype: str) -> tuple[bool, float, float]:
+    """Whether a type holds only integers, and its smallest and largest value."""
+    if dtype == "bool":
+        return True, 0, 1
+    if np.dtype(dtype).kind in "iu":
+        return True, np.iinfo(dtype).min, np.iinfo(dtype).max
+    largest = math.inf if dtype == "float64" else float(np.finfo(dtype).max)
+    return False, -largest, largest
+
+
+def _parse(text: str) -> Any:
+    """The number that the feature language reads in a text; None if there is none."""
+    try:
+        return _parser()({"text": text}, 0)
+    except ValueStateError:
+        return None
+
+
+@cache
+def _parser() -> Callable[..., Any]:
+    return compile_row(Col("text").cast(float), {"text": "str"})

@@ -1,0 +1,71 @@
+"""Applies the checks of a model's conversions to tables and to the rows of requests."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.features.plan import ServicePlan
+from tondo.training.package.arrays import Matrix
+from tondo.training.package.columns import (
+    MatrixColumn,
+    PrepareRows,
+    PrepareTable,
+    Values,
+    computed,
+    computed_rows,
+    error_types,
+    input_names,
+    output_types,
+)
+from tondo.training.package.conversions import Conversion
+
+
+def conversions_by_input(columns: Sequence[MatrixColumn]) -> dict[str, Conversion]:
+    """The conversion of each input that has one."""
+    return {name: c.conversion for c in columns if c.conversion for name in input_names([c])}
+
+
+def check_table(plan: ServicePlan, columns: Sequence[MatrixColumn], table: pa.Table) -> None:
+    """Raises BadInput if a conversion would change a value of the table."""
+    for column in columns:
+        if column.conversion:
+            values = computed(column.conversion.source, output_types(plan), table)
+            values = pc.list_flatten(values) if pa.types.is_nested(values.type) else values
+            column.conversion.check(column.name, pc.unique(values).to_pylist())
+
+
+def checking_tables(
+    plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareTable
+) -> PrepareTable:
+    """Wraps ``prepare`` so that it refuses values which a conversion would change."""
+
+    def checked(table: pa.Table) -> Matrix:
+        check_table(plan, columns, table)
+        return prepare(table)
+
+    return checked
+
+
+def checking_rows(
+    plan: ServicePlan, columns: Sequence[MatrixColumn], prepare: PrepareRows
+) -> PrepareRows:
+    """Like ``checking_tables``, for rows. At least one column must have a conversion."""
+    conversions = {column.name: column.conversion for column in columns if column.conversion}
+    sources = [MatrixColumn(name, conversion.source) for name, conversion in conversions.items()]
+    checks = list(zip(conversions.items(), error_types(plan, sources), strict=True))
+
+    def check(rows: Sequence[Values]) -> Any:
+        for index, ((name, conversion), error) in enumerate(checks):
+            conversion.check(name, [row[index] for row in rows], error)
+
+    check_sources = computed_rows(plan, sources, check)
+
+    def checked(rows: Sequence[Values]) -> Matrix:
+        check_sources(rows)
+        return prepare(rows)
+
+    return checked
