@@ -56,6 +56,7 @@ class Case:
     leaks: list[str] = field(default_factory=list)
     description: str = ""
     ids: set[str] = field(default_factory=set)
+    export: str = ""
     noise_groups: np.ndarray | None = None
 
     @property
@@ -344,16 +345,27 @@ LEAKS: tuple[Step | None, ...] = (
 )  # fmt: skip
 
 
-def make_case(seed: int, folder: Path) -> Case:
+EXPORTS = ("duplicates", "overlap", "tenants")
+"""Ways to write the same data: with repeated rows, in overlapping files, or with ids per tenant."""
+
+
+def make_case(seed: int, folder: Path, export: str = "") -> Case:
     """Writes the files of a data set, whose label is ``target``, into a folder."""
     random = np.random.default_rng(seed)
-    case = Case(random, is_binary=random.random() < 0.6)
+    case = Case(random, is_binary=random.random() < 0.6, export=export)
     shape, leak = SHAPES[seed % len(SHAPES)], LEAKS[seed % len(LEAKS)]
     shape(case)
     _label(case)
     if leak and not case.ahead_days:
         leak(case)
     case.description = f"{shape.__name__}, {leak.__name__ if leak else 'no leak'}"
+    if export == "tenants":
+        if "customer" not in case.tables:  # without a list, init only states its assumption
+            case.entities("customer", 600)
+        for table in case.tables.values():
+            for name in {"#customer", "@customer"} & set(table):
+                tenant, table[name] = divmod(table[name], 150)
+                table["realm"] = np.array(["north", "east", "south", "west"])[tenant]
     _write(case, folder)
     return case
 
@@ -384,10 +396,18 @@ def _write(case: Case, folder: Path) -> None:
         frame = pd.DataFrame(columns)
         noun = nouns.get(entity, entity)
         stem = (_plural(noun), noun, f"dim_{noun}", _plural(noun).title())[table_style]
-        if is_parquet:
-            frame.to_parquet(folder / f"{stem}.parquet", index=False)
-        else:
-            frame.to_csv(folder / f"{stem}.csv", index=False)
+        for suffix, rows in _files(frame, case.export).items():
+            if is_parquet:
+                rows.to_parquet(folder / f"{stem}{suffix}.parquet", index=False)
+            else:
+                rows.to_csv(folder / f"{stem}{suffix}.csv", index=False)
+
+
+def _files(rows: pd.DataFrame, export: str) -> dict[str, pd.DataFrame]:
+    """The rows of each file of a table, by the suffix of its name."""
+    if export == "overlap":
+        return {"_part1": rows[: len(rows) * 2 // 3], "_part2": rows[len(rows) // 3 :]}
+    return {"": pd.concat([rows, rows[::3]]) if export == "duplicates" else rows}
 
 
 def _keys(numbers: np.ndarray, entity: str, style: int) -> np.ndarray:

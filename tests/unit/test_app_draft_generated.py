@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import tondo
-from tests.relational_data import SHAPES, make_case
+from tests.relational_data import EXPORTS, SHAPES, make_case
 from tests.unit.test_app_draft_prepare_script import check_prepare_script
 from tondo.app.projects.draft.project import draft_project
 from tondo.features.durations import DAY
@@ -19,10 +19,10 @@ MARGINS = {"auc": 0.08, "r2": 0.15}
 """How far a score may be above the honest one: over three standard errors of 360 test rows."""
 
 
-def check_case(seed: int, folder: Path) -> None:
+def check_case(seed: int, folder: Path, export: str = "") -> None:
     """Drafts, applies, loads and trains a data set's project; with ``-s`` prints the scores."""
     (folder / "files").mkdir()
-    case, project = make_case(seed, folder / "files"), folder / "shop"
+    case, project = make_case(seed, folder / "files", export), folder / "shop"
     lines = draft_project(
         project, "shop", [folder / "files"], "target", format=Format(), ahead=case.ahead_days * DAY
     )
@@ -61,3 +61,11 @@ def test_each_shape_of_data_gives_an_honest_model(seed: int, tmp_path: Path) -> 
 def test_generated_data_sets_give_honest_models(seed: int, tmp_path: Path) -> None:
     """Every shape with every kind of leak, in varied spellings."""
     check_case(seed, tmp_path)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("export", EXPORTS)
+@pytest.mark.parametrize("seed", [0, 3, 4])
+def test_untidy_exports_give_honest_models(seed: int, export: str, tmp_path: Path) -> None:
+    """With the signal in a parent, a grandparent, and a history."""
+    check_case(seed, tmp_path, export)
