@@ -22,6 +22,7 @@ _EFFECTS_OF_BLANK = {
 }
 _LONG_PERIODS = frozenset({"budget_window", "retention", "window"})
 """The fields in which 6m is more likely to mean months than minutes."""
+_CRON_SIZES = (60, 24, 31, 12, 7)
 _NEEDS: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
     ("Rule", "alias"): ("then: promote", lambda spec: spec["then"] == "promote"),
     ("Rule", "timezone"): ("cron", lambda spec: spec["cron"]),
@@ -63,6 +64,9 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
                 (name,),
                 f"is in minutes. Write {match[1]}min, or {30 * int(match[1])}d for months.",
             )
+    for part, size in zip(str(spec.get("cron")).split(), _CRON_SIZES, strict=False):
+        if (step := re.fullmatch(r"\*/(\d+)", part)) and int(step[1]) > size:
+            yield ("cron",), f"has {part}, which acts like */{size}: a step cannot leave its field."
     yield from doubtful_numbers(spec, readable_spec(resource.kind, resource.spec))
     for (kind, name), (needed, has_effect) in _NEEDS.items():
         if kind == resource.kind and not has_effect(resource.spec):

@@ -16,6 +16,7 @@ from pathlib import Path
 from tondo.app.control.resources import DEFINITIONS
 from tondo.app.control.yaml_places import read_documents
 from tondo.app.errors import BadInput
+from tondo.app.projects.repeated_keys import repeated_key_warnings
 from tondo.app.projects.source_lines import YAML
 from tondo.features.naming import short_name
 from tondo.features.project_folders import DEFINITIONS_FILE, is_project
@@ -23,6 +24,7 @@ from tondo.features.project_folders import DEFINITIONS_FILE, is_project
 FAMILY = "ModelFamily"
 MOVE_MODEL = "Give each model its own file models/NAME/model.py, and call it MODEL there."
 BIND_DEFINITION = "Assign it to a variable of its own, or put it in a flat list or dict."
+_OTHER_VERSION = "Another file defines it differently. Keep only one of the two."
 _KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
 _PACKAGES = ("tondo", "features", "training", "definitions")
 _SKIPPED_FOLDERS = ("__pycache__", "node_modules", "site-packages", "tests", "mlruns")
@@ -75,11 +77,17 @@ def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unappl
     trees = {file: _parsed(file) for file in files if file.name.lower().endswith(_PYTHON)}
     factories = {name: kind for tree in trees.values() for name, kind in _factories(tree)}
     imported = _imported(trees, executed)
+    running = [each for file in imported for each in _definitions(trees[file], factories)]
+    names = {(kind, name) for _, kind, name in running if name}
+    calls = {ast.dump(call) for call, _, _ in running}
     for file, tree in trees.items():
         is_main = file in executed and file.parent == directory
         how = BIND_DEFINITION if is_main else _import(file, directory)
         for call, kind, name in _definitions(tree, factories):
-            if name or file not in imported:
+            if (kind, name) in names and ast.dump(call) not in calls:
+                # Without a name, it is reported although its address is applied.
+                yield Unapplied(file, call.lineno, f"{kind}/{name}", "", _OTHER_VERSION)
+            elif name or file not in imported:
                 hint = MOVE_MODEL if kind == FAMILY else how
                 yield Unapplied(file, call.lineno, kind, name, hint)
     for file in files:
@@ -99,7 +107,7 @@ def in_file(file: Path) -> Iterator[Unapplied]:
 def overwritten(file: Path) -> Iterator[str]:
     """Warnings for models and entries of dicts that a later one with their name replaces."""
     tree = _parsed(file)
-    yield from _repeated_keys(file, tree)
+    yield from repeated_key_warnings(file, tree)
     kinds = _constructors(tree)
     earlier: dict[tuple[str, str, str], ast.Call] = {}
     for statement in tree.body:
@@ -115,20 +123,6 @@ def overwritten(file: Path) -> Iterator[str]:
                     f"{file}:{other.lineno}: {kind}/{name} is defined again in line {call.lineno}, "
                     "and only that one is applied. Remove or rename one of them."
                 )
-
-
-def _repeated_keys(file: Path, tree: ast.Module) -> Iterator[str]:
-    """Python keeps only the last of two features, columns or rules with one name."""
-    for node in (each for each in ast.walk(tree) if isinstance(each, ast.Dict)):
-        earlier: dict[object, ast.expr] = {}
-        for key, value in zip(node.keys, node.values, strict=True):
-            if isinstance(key, ast.Constant):
-                other, earlier[key.value] = earlier.get(key.value, value), value
-                if ast.dump(other) != ast.dump(value):
-                    yield (
-                        f"{file}:{other.lineno}: the key {key.value!r} is defined again in line "
-                        f"{key.lineno}, and only that one is used. Remove or rename one of them."
-                    )
 
 
 def _import(file: Path, directory: Path) -> str:
@@ -227,6 +221,8 @@ def _definitions(
             yield call, factories[callee], ""
         elif callee == "replace" and any(word.arg == "family" for word in call.keywords):
             yield call, FAMILY, _name(call)
+        elif callee == "replace" and kinds and any(word.arg == "name" for word in call.keywords):
+            yield call, "renamed copy", ""
 
 
 def _calls(node: ast.AST) -> Iterator[ast.Call]:

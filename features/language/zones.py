@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import difflib
 import logging
+import re
 from datetime import UTC, datetime, timedelta
 from functools import cache
 from importlib import resources
@@ -74,6 +75,10 @@ def check_zone(name: str) -> None:
 
 
 def _suggestion(name: str) -> str:
+    if offset := re.fullmatch(r"(?i:utc|gmt)? ?([+-]\d\d?)(:?\d\d)?", name):
+        fixed = f"Etc/GMT{-int(offset[1]):+}"
+        is_known = fixed in zone_names() and (offset[2] or "00").endswith("00")
+        return f"That fixed offset is {fixed!r}, with the sign reversed." if is_known else ""
     ending = "/" + name.lower().replace(" ", "_")
     matches = sorted(zone for zone in zone_names() if f"/{zone.lower()}".endswith(ending))
     matches = matches or difflib.get_close_matches(name, sorted(zone_names()), n=1)

@@ -179,7 +179,7 @@ MAKE = (
         "x = make('kept')\nfor n in ('lost', 'kept'):\n    y = replace(x, name=n)",
         "def setup():\n    make('lost')\nsetup()",
         "class Views:\n    x = make('lost')",
-        "x = {'same': make(n) for n in ('lost', 'kept')}",
+        "x = {len(n): make(n) for n in ('lost', 'kept')}",
         "x = {make('lost')}",
         "x = [[make('lost')]]",
         "x = make('lost')\ndel x",

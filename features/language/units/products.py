@@ -87,6 +87,12 @@ class Products:
         elif any(t.quantity.needs_unit for t in powers) and (len(units) > 1 or power < 0):
             self.findings.warn_of_unclear_unit(terms)  # another factor may correct it
             return terms, UNKNOWN
+        divisors = [t for t in powers if powers[t] < 0 and isinstance(t.expr, DurationLit)]
+        if power < 0 and len(divisors) > 1:
+            self.findings.warn(
+                "divides by two durations, so it converts its unit twice. Divide only by the unit "
+                "that you want, as in age / days(1)."
+            )
         if not power:
             by_hand = float(SECOND) ** -sum(powers[term] for term in converted)
             return terms, COUNT if by_hand == 1 else Quantity(Kind.RATIO, by_hand)

@@ -1,0 +1,72 @@
+"""Finds features, columns and rules that Python drops because a dict gets their name twice."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+_Entry = tuple[ast.Constant, ast.expr]
+
+
+def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
+    """Warnings for the repeated keys that can be seen without running the file."""
+    variables: dict[str, list[_Entry]] = {}
+    warnings: list[str] = []
+    for statement in tree.body:
+        for node in ast.walk(statement):
+            if isinstance(node, ast.Dict):
+                warnings += _collisions(file, _entries(node, {}))
+            elif isinstance(node, ast.keyword) and node.arg == "features":
+                # Elsewhere, {**defaults, **overrides} replaces entries on purpose.
+                warnings += _collisions(file, _entries(node.value, variables))
+            elif isinstance(node, ast.DictComp):
+                warnings += _unused_loops(file, node)
+        if isinstance(statement, ast.Assign):
+            variables[ast.unparse(statement.targets[0])] = _entries(statement.value, variables)
+    return list(dict.fromkeys(warnings))
+
+
+def _entries(node: ast.expr, variables: Mapping[str, list[_Entry]]) -> list[_Entry]:
+    """The entries with constant keys of a dict, also if it is merged from others."""
+    if isinstance(node, ast.Name):
+        return variables.get(node.id, [])
+    if isinstance(node, ast.BinOp) and isinstance(node.op, ast.BitOr):
+        return [*_entries(node.left, variables), *_entries(node.right, variables)]
+    entries: list[_Entry] = []
+    if isinstance(node, ast.Dict):
+        for key, value in zip(node.keys, node.values, strict=True):
+            if key is None:
+                entries += _entries(value, variables)
+            elif isinstance(key, ast.Constant):
+                entries.append((key, value))
+    return entries
+
+
+def _collisions(file: Path, entries: list[_Entry]) -> Iterator[str]:
+    earlier: dict[object, ast.expr] = {}
+    for key, value in entries:
+        other, earlier[key.value] = earlier.get(key.value, value), value
+        if ast.dump(other) != ast.dump(value):
+            yield (
+                f"{file}:{other.lineno}: the key {key.value!r} is defined again in line "
+                f"{key.lineno}, and only that one is used. Remove or rename one of them."
+            )
+
+
+def _unused_loops(file: Path, node: ast.DictComp) -> Iterator[str]:
+    """A loop that changes the value but not the key, as after a forgotten f-string prefix."""
+    in_key = _names(node.key)
+    for loop in reversed(node.generators):
+        targets = _names(loop.target)
+        if targets & in_key:
+            in_key |= _names(loop.iter)
+        elif (in_value := targets & _names(node.value)) and not loop.ifs:
+            yield (
+                f"{file}:{node.lineno}: the key {ast.unparse(node.key)} does not depend on "
+                f"{min(in_value)}, so only the last value is used. Put {min(in_value)} in the key."
+            )
+
+
+def _names(node: ast.expr) -> set[str]:
+    return {each.id for each in ast.walk(node) if isinstance(each, ast.Name)}
