@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from statistics import NormalDist
 
 import numpy as np
@@ -23,6 +23,8 @@ from numpy.typing import NDArray
 
 from tondo.features.errors import BadInput
 
+_MOST_OUTLIERS = 0.01
+"""The largest share of the training values that a baseline leaves outside its limits."""
 _DECILES = np.arange(0.1, 1.0, 0.1)
 
 
@@ -32,7 +34,8 @@ class Histogram:
 
     ``outside`` of the counted values are not in ``(limits[0], limits[1]]``; see ``Bins``.
     ``commonest`` of them are the most frequent unknown text; None if texts were not told apart.
-    With ``codes``, every other value is outside too.
+    With ``codes``, every other value is outside too, and ``beyond`` counts only those past the
+    limits; it is None if they were not told apart.
     """
 
     edges: tuple[float, ...]
@@ -43,6 +46,7 @@ class Histogram:
     has_texts: bool = False
     commonest: int | None = None
     codes: tuple[float, ...] = ()
+    beyond: int | None = field(default=None, compare=False)
 
     def __post_init__(self) -> None:
         if len(self.counts) != len(self.edges) + 1:
@@ -66,11 +70,15 @@ class Histogram:
             raise BadInput("histograms with different edges cannot be merged")
         counts = tuple(a + b for a, b in zip(self.counts, other.counts, strict=True))
         missing, outside = self.missing + other.missing, self.outside + other.outside
-        return replace(self, counts=counts, missing=missing, outside=outside, commonest=None)
+        return replace(
+            self, counts=counts, missing=missing, outside=outside, commonest=None, beyond=None
+        )
 
     def count(self, values: NDArray[np.float64]) -> Histogram:
         """The histogram of other values, with the same edges and limits."""
+        beyond = None
         if self.codes and self.limits is not None:
+            beyond = int(((values <= self.limits[0]) | (values > self.limits[1])).sum())
             values = np.where(is_new_code(values, self.codes, self.limits[0]), np.inf, values)
         counted, outside, commonest = histogram_of(values, self.edges), values[:0], None
         if self.limits is not None:
@@ -78,7 +86,7 @@ class Histogram:
         if self.has_texts:
             commonest = int(np.unique(outside, return_counts=True)[1].max(initial=0))
         histogram = replace(self, counts=counted.counts, missing=counted.missing)
-        return replace(histogram, outside=len(outside), commonest=commonest)
+        return replace(histogram, outside=len(outside), commonest=commonest, beyond=beyond)
 
 
 def is_new_code(
@@ -144,7 +152,7 @@ class FeatureDrift:
     numbers beyond the range, or new categories. It is None if the reference does not tell.
     ``outside_expected`` is that share in new rows that are like the training rows: a model does not
     know their rarest categories either. ``commonest`` is the share of the most frequent new
-    category, if that is known.
+    category, and ``beyond`` that of integer codes past the training range, if these are known.
     """
 
     feature: str
@@ -162,6 +170,8 @@ class FeatureDrift:
     commonest_threshold: float = 1.0
     has_codes: bool = False
     outside_expected: float = 0.0
+    beyond: float | None = None
+    beyond_threshold: float = 1.0
 
     @property
     def name(self) -> str:
@@ -190,6 +200,8 @@ class FeatureDrift:
             return text
         if self.commonest is not None and self.commonest > self.commonest_threshold:
             return f"{100 * self.commonest:.3g}% in one new category"
+        if self.beyond is not None and self.beyond > self.beyond_threshold:
+            return f"{100 * self.beyond:.3g}% beyond the training range"
         return ""
 
     @property
@@ -298,6 +310,9 @@ def _compare(
 ) -> FeatureDrift:
     commonest = window.commonest if reference.has_texts else None
     missing_floor = _missing_floor(reference, window, alpha, policy)
+    # Rare codes raise the expected share of new values, but not of those past the range.
+    outliers = min(reference.outside, math.ceil(_MOST_OUTLIERS * reference.present))
+    range_only = replace(reference, codes=(), outside=outliers)
     return FeatureDrift(
         feature=of[0],
         segment=of[1],
@@ -312,6 +327,8 @@ def _compare(
         outside_expected=reference.outside / max(1, reference.present),
         has_texts=reference.has_texts,
         has_codes=bool(reference.codes),
+        beyond=None if window.beyond is None else window.beyond / max(1, window.present),
+        beyond_threshold=_outside_threshold(range_only, window, alpha, policy.outside_floor),
         commonest=None if commonest is None else commonest / max(1, window.present),
         commonest_threshold=_commonest_threshold(reference, window, alpha, policy.outside_floor),
     )

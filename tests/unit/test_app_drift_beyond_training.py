@@ -267,3 +267,16 @@ def test_a_count_that_changes_daily_has_no_codes() -> None:
     """It has few values too, but new ones are normal."""
     daily = np.repeat(np.random.default_rng(0).integers(200, 400, 60), 100).astype(float)
     assert not with_codes(bins_of(daily), daily).codes
+
+
+@pytest.mark.parametrize("extreme", [-9999.0, 999_999.0])
+def test_rare_whole_numbers_do_not_hide_values_beyond_the_range(extreme: float) -> None:
+    """Delays in minutes have a long tail of values that training saw only once."""
+    random = np.random.default_rng(0)
+    training, window = (random.lognormal(2.5, 1.2, n).round() for n in (3_000, 20_000))
+    assert not compared(training, window).drifted
+    window[:500] = extreme
+    report = compared(training, window)
+    assert report.has_codes
+    assert report.outside < report.outside_threshold
+    assert "beyond the training range" in report.novelty

@@ -197,3 +197,25 @@ def test_pickles_of_other_levels_are_refused(tmp_path: Path, model: Any) -> None
         model.fit(OWN[["items"]], OWN.price), tmp_path / "m.joblib", ["items"], "quantiles"
     )
     assert "predicts the quantiles 0.25" in refusal(case)
+
+
+def import_remark(model: Any, folder: Path, fields: list[str]) -> str:
+    """The remark with which a pickle is imported."""
+    case = case_of(model, folder / "m.joblib", fields, "value")
+    _, dataset, options = prepared(case, folder)
+    return import_model_file(case.file, dataset, options).remark
+
+
+def test_inputs_that_are_matched_by_position_are_listed(tmp_path: Path) -> None:
+    """Another library may keep its names where Tondo does not look."""
+    model = Ridge().fit(ROWS[["items", "price"]].to_numpy(), [1, 2])
+    assert "in this order: form__items, form__price" in import_remark(
+        model, tmp_path, ["items", "price"]
+    )
+
+
+def test_an_encoder_that_knows_none_of_the_texts_is_reported(tmp_path: Path) -> None:
+    """It would ignore the whole column."""
+    model = make_pipeline(OneHotEncoder(handle_unknown="ignore"), Ridge())
+    model.fit(pd.DataFrame({"zone": ["zone 30", "zone 7"]}), [1, 2])
+    assert "100% of the values of zone" in import_remark(model, tmp_path, ["zone"])

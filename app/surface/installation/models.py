@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from tondo.app import operations
+from tondo.app.errors import BadInput
 from tondo.app.surface.given_model import model_file
 from tondo.app.surface.installation.arguments import (
     Length,
@@ -174,7 +176,8 @@ class Models(Calls):
         A file of ``export_model`` is registered as it is, if it was signed with one of the keys in
         ``trust`` or in the settings.
         """
-        request: dict[str, Any] = {"promote": promote, "fill": fill, "trust": [*trust]}
+        _check_is_path(file)
+        request: dict[str, Any] = {"promote": promote, "fill": str(fill), "trust": [*trust]}
         request["learnedUntil"] = time_text(learned_until)
         if positive_class != "":  # servers of earlier releases refuse these fields
             request["positiveClass"] = str(positive_class)
@@ -203,3 +206,11 @@ class Models(Calls):
         """
         about = {"keep": keep, "olderThan": length_text(older_than), "dryRun": dry_run}
         return Result(self._do(operations.models.prune_models, request=about))
+
+
+def _check_is_path(file: object) -> None:
+    if not isinstance(file, str | os.PathLike):
+        raise BadInput(
+            f"import_model takes the path of a file, not an object of type {type(file).__name__}",
+            'Save the model with joblib.dump(model, "model.joblib"), and pass that path.',
+        )

@@ -51,6 +51,8 @@ def forms_of(
     form: Form | None
     for name, column in by_name.items():
         own = [reader for reader in readers if name in reader.names]
+        if (categories := pandas.get(name, encoded.get(name))) is not None:
+            remarks += _unknown_text_remarks(column, categories, rows)
         if name in pandas:
             column = as_categories(column, pandas[name], rows)
             form = _spelled("category", column, pandas[name]) | _category_options(own, name)
@@ -73,6 +75,20 @@ def forms_of(
         if form:
             forms[name] = form
     return Forms(tuple(converted), forms, remarks)
+
+
+def _unknown_text_remarks(column: MatrixColumn, categories: Any, rows: FamilyRows) -> Iterator[str]:
+    """A remark if most rows have a text that the model does not know, as after lowercasing."""
+    known = {each for each in categories if isinstance(each, str)}
+    if not known or rows.dtype(column) != "str":
+        return
+    counts = rows.values(column).drop_null().value_counts().to_pylist()
+    unknown = sum(each["counts"] for each in counts if each["values"] not in known)
+    if 2 * unknown > (total := sum(each["counts"] for each in counts)):
+        yield (
+            f"{unknown / total:.0%} of the values of {column.name} are not among its categories, "
+            "so check that they are spelled as in its training data"
+        )
 
 
 def encoder_categories(readers: Sequence[Reader]) -> dict[str, Any]:

@@ -83,6 +83,9 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
         forms = forms_of(readers, dataset.inputs, family_rows(dataset), options.logged.types)
         dataset, remarks = replace(dataset, inputs=forms.columns), [*forms.remarks]
         usage = replace(usage, forms=forms.by_name)
+    if (is_array or not names) and len(dataset.inputs) > 1:
+        order = ", ".join(column.name for column in dataset.inputs)
+        remarks.append(f"no names of its inputs were found, so it gets them in this order: {order}")
     is_native = library in ("lightgbm", "xgboost")
     fitted = model_of(estimator, dataset, usage, native if is_native else None)
     assert fitted.expected is not None
@@ -171,7 +174,8 @@ def _input_count(estimator: Any) -> int | None:
     for method in ("num_feature", "num_features"):  # of the boosters of LightGBM and XGBoost
         if hasattr(estimator, method):
             return int(getattr(estimator, method)())
-    return getattr(estimator, "n_features_in_", None)
+    # CatBoost reports 0 after unpickling.
+    return getattr(estimator, "n_features_in_", None) or len(input_names_of(estimator)) or None
 
 
 def _classes(estimator: Any, dataset: Dataset, *, is_booster: bool) -> list[Any]:

@@ -41,11 +41,26 @@ def input_names_of(estimator: Any) -> list[str]:
         return list(names or ())
     if hasattr(estimator, "feature_names_in_"):
         return [str(name) for name in estimator.feature_names_in_]
+    library = type(estimator).__module__.partition(".")[0]
+    if library == "catboost":
+        return list(estimator.feature_names_ or ())
+    if library == "statsmodels":
+        return _statsmodels_names(getattr(estimator, "model", estimator))
     for step in _steps(estimator) or _wrapped(estimator)[:1]:
         # A first step like "passthrough" does not record its inputs, but the next one does.
         if (names := input_names_of(step)) or hasattr(step, "n_features_in_"):
             return names
     return []
+
+
+def _statsmodels_names(model: Any) -> list[str]:
+    """It makes up names for an array, and adds the intercept of a formula by itself."""
+    if type(getattr(model, "data", None)).__name__ != "PandasData":
+        return []
+    is_formula = getattr(model, "formula", None) is not None
+    return [
+        str(name) for name in model.exog_names or () if not (is_formula and name == "Intercept")
+    ]
 
 
 def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
