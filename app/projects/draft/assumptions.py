@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from tondo.app.projects.draft.completions import completion_times
+from tondo.app.projects.draft.event_times import find_validity
 from tondo.app.projects.draft.horizons import duration_text
 from tondo.app.projects.draft.measures import numbers, take
 from tondo.app.projects.draft.related import Related
@@ -38,6 +40,18 @@ def column_assumptions(
             f"{_above_all(names)}. If not, add the time at which each row was written, or leave "
             "the table out of --data."
         )
+    timed = {view.table.name: view for view in views if view.time and view.table.name != main.name}
+    yield from map(_final_values, timed.values())
+
+
+def _final_values(view: History | Facts) -> str:
+    validity = find_validity(view.table, view.keys)
+    ends = [] if validity else completion_times(view.table, view.time)
+    later = f", and not written at {' or '.join(ends)}" if ends else ""
+    return (
+        f"The values that the model reads from {view.table.name} were final at its {view.time}"
+        f"{later}. If not, remove their features from definitions.py."
+    )
 
 
 def label_assumption(

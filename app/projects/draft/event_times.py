@@ -31,7 +31,7 @@ _END = re.compile(
 )
 _LATEST = re.compile(r"(^|_)(last|latest|newest|recent)")
 _CREATION = re.compile(r"creat|sign|regist|join|open|start|since|enrol|added|hire|launch|list")
-_VALIDITY = re.compile(r"valid|effective")
+_VALIDITY = re.compile(r"valid(?!at)|effective")
 
 
 def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
@@ -101,6 +101,8 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
     codes = key_codes(table, keys)
     for start, end in itertools.permutations(times, 2):
         if start.known < _NEARLY_ALL * table.rows or not end.known:
+            continue
+        if _VALIDITY.search(start.name) and _END.search(start.name):
             continue
         is_named = _VALIDITY.search(start.name) and _END.search(end.name)
         if not is_named and count_groups(codes) == table.rows:

@@ -20,6 +20,7 @@ from tondo.app.projects.draft.steps import (
     Cast,
     DropDuplicates,
     DropLater,
+    FillStart,
     LookUp,
     MarkFilled,
     Read,
@@ -104,6 +105,8 @@ class PrepareFile:
             case AddTimeOfDay(column, clock, zone):
                 options = _keywords(clock=clock, zone=zone)
                 return "add_time_of_day", "_timed", [literal(column), *options]
+            case FillStart(column):
+                return "fill_start", "_with_start", [literal(column)]
             case MarkFilled(column):
                 return "mark_filled", "_marked", [literal(column)]
             case AddPeriodEnd(column, start, period, zone):

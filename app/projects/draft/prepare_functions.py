@@ -80,6 +80,13 @@ def prefix_ids(table: pa.Table, column: str, prefix: str) -> pa.Table:
     return table.set_column(table.column_names.index(column), column, ids)
 
 
+def fill_start(table: pa.Table, column: str) -> pa.Table:
+    """Replaces a blank start of a period, which means "since always", with 1900-01-01."""
+    start = pa.scalar("1900-01-01T00:00:00Z").cast(table[column].type)
+    starts = table[column].fill_null(start)
+    return table.set_column(table.column_names.index(column), column, starts)
+
+
 def drop_duplicates(table: pa.Table, columns: list[str]) -> pa.Table:
     """Keeps the first of the rows that are equal in these columns."""
     first: dict[str, int] = {}

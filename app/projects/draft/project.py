@@ -20,6 +20,7 @@ from tondo.app.projects.draft.future_times import future_notes
 from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
 from tondo.app.projects.draft.key_options import with_key_options
 from tondo.app.projects.draft.label_options import with_blanks_as_no
+from tondo.app.projects.draft.open_periods import with_period_starts
 from tondo.app.projects.draft.outcomes import Outcome, answer_notes
 from tondo.app.projects.draft.overlaps import without_overlap
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
@@ -91,6 +92,7 @@ def draft_project(
     tables = with_ids_per_file(tables, predicted, guidance)
     tables = [without_overlap(t, guidance, is_main=t.name == main.name) for t in tables]
     tables = [without_duplicates(table, guidance) for table in tables]
+    tables = [t if t.name == main.name else with_period_starts(t) for t in tables]
     tables, timing = read_time_options(times, tables, predicted, guidance, is_forecast=ahead > 0)
     tables = [
         with_blanks_as_no(table, label.name, guidance, is_requested=blank_is_no)

@@ -10,6 +10,7 @@ from dataclasses import replace
 import numpy as np
 import pyarrow.compute as pc
 
+from tondo.app.projects.draft.completions import OpenRows, completion_times
 from tondo.app.projects.draft.event_times import (
     Validity,
     companions,
@@ -157,7 +158,10 @@ class Related:
         time = time_of_events(table)
         if validity := find_validity(table, join.other_columns):
             self._add_versions(table, join, validity)
-        elif is_unique(table, join.other_columns):
+            return
+        if self._time and time and not _has_own_key(table, join.other_columns):
+            self._screen_open_rows(table, join, time)
+        if is_unique(table, join.other_columns):
             self._add_row(table, join, time)
         elif repeats := _accidental_repeats(table, join.other_columns, time):
             self._screening.note(
@@ -170,6 +174,15 @@ class Related:
         else:
             self._add_summary(table, join)
             self._require_certain_time(table.name)
+
+    def _screen_open_rows(self, table: Table, join: Join, time: str) -> None:
+        """Leaves out the values that seem to be written when an event ends."""
+        keys = columns_of(table, join.other_columns)
+        for end in completion_times(table, time):
+            rows = OpenRows(self._keys(join), self._moments, table, keys, (time, end))
+            for column in columns_of(table, self._routes.values(table.name)):
+                if why := rows.leak(column, self._evidence.outcomes):
+                    self._screening.suspect(table.name, column.name, why)
 
     def _require_certain_time(self, name: str) -> None:
         if self._time:
@@ -548,6 +561,8 @@ class Related:
         """The columns of events whose past says most about the outcome, without leaks."""
         shares = {}
         for column in columns_of(table, self._routes.values(table.name)):
+            if self._screening.label(table.name, column.name) in self._screening.suspects:
+                continue
             why = "it marks the newest row, which tells that no other will follow"
             if column.name in flags and self._screening.suspect(table.name, column.name, why):
                 continue

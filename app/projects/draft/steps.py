@@ -61,6 +61,13 @@ class AddTimeOfDay:
 
 
 @dataclass(frozen=True, slots=True)
+class FillStart:
+    """Replaces the blank starts of validity periods with an early date."""
+
+    column: str
+
+
+@dataclass(frozen=True, slots=True)
 class MarkFilled:
     """Replaces a column by whether it has a value."""
 
@@ -111,6 +118,7 @@ Step = (
     | AddConstant
     | AddTime
     | AddTimeOfDay
+    | FillStart
     | MarkFilled
     | AddPeriodEnd
     | LookUp

@@ -11,6 +11,8 @@ from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.durations import DAY, HOUR
 
 _WINDOWS = (90 * DAY, 30 * DAY, 7 * DAY, DAY, HOUR)
+_LONGEST_WINDOW = 50 * 365 * DAY
+"""Placeholders such as 9999-12-31 would otherwise give windows that ``apply`` refuses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +65,7 @@ def fitting_windows(times: Column) -> list[int]:
     windows = [window for window in _WINDOWS if window <= max(HOUR, _span(times) // 6)]
     gaps = np.diff(np.unique(times.times))
     if len(gaps) and gaps.min() >= max(DAY, windows[0]):
-        return [3 * (int(np.median(gaps)) // DAY + 1) * DAY]
+        return [min(3 * (int(np.median(gaps)) // DAY + 1) * DAY, _LONGEST_WINDOW)]
     return windows
 
 
