@@ -21,6 +21,7 @@ from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.links import find_links, with_key_types
 from tondo.app.projects.draft.measures import count_groups, is_number, is_unique, key_codes, numbers
 from tondo.app.projects.draft.memorizing import find_memorized
+from tondo.app.projects.draft.omissions import explain_omissions
 from tondo.app.projects.draft.outcomes import Outcome, outcome_of
 from tondo.app.projects.draft.related import Related
 from tondo.app.projects.draft.routes import Routes, find_routes
@@ -36,7 +37,7 @@ from tondo.app.projects.draft.steps import AddTime
 from tondo.app.projects.draft.tables import SERIES, Table
 from tondo.app.projects.draft.tenants import Tenants
 from tondo.app.projects.draft.time_option import TimeChoice
-from tondo.app.projects.draft.unnamed_keys import code_assumptions, unnamed_keys
+from tondo.app.projects.draft.unnamed_keys import code_assumptions, possible_id_note, unnamed_keys
 from tondo.app.projects.draft.unused import link_notes, unused_tables
 from tondo.app.projects.draft.views import Facts, History, usual_window
 
@@ -110,7 +111,7 @@ def choose(
     key = [*((name, column) for column in guidance.key), *guidance.ids, *key_notes]
     key += [(t, column) for t, each in links.tenants for column in links.whole_key(t, each)]
     tables, retyped = with_key_types(tables, links, key, predicted)
-    routes = find_routes(tables, name, links, {*links.columns(), *key})
+    routes = find_routes(tables, name, links, {*links.columns(), *key}, guidance.keep)
     for table, change in retyped.items():
         routes.changes.setdefault(table, []).insert(0, change)
     main = routes.tables[name]
@@ -225,6 +226,10 @@ def choose(
     require_links(guidance, routes, unused)
     require_key(guidance, _with_tenants(guidance.key, whole_keys), by, views)
     require_kept(guidance, [(name, column) for column in inputs], views, screening, unused)
+    read = [(name, column) for column in (label, time, *inputs, *keys)]
+    explain_omissions([t for t in tables if t.name not in unused], read, views, routes, screening)
+    numeric = [(name, column) for column in inputs if column not in ids]
+    screening.note(possible_id_note(numeric, views, routes, screening, guidance))
     choices = Choices(
         main,
         outcome,

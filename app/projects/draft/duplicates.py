@@ -24,7 +24,7 @@ _ENOUGH_ROWS = 20
 def without_duplicates(table: Table, guidance: Guidance) -> Table:
     """The table with each row once, if an id, a time or the user says that equal rows are copies.
 
-    Otherwise all rows stay, with a warning if more of them are equal than chance explains.
+    Otherwise all rows stay, with a note, or a warning if more are equal than chance explains.
     """
     drops = guidance.drops_duplicates.get(table.name)
     # An export may number its rows after they were duplicated.
@@ -42,7 +42,7 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     proof = next((c.name for c in plain if _identifies(as_key(take(c, kept)), table)), "")
     if drops is None and not proof:
         if len(names) < len(table.columns) or _are_coincidences(rows, names):
-            return table
+            return table.with_note(_equal_rows_note(table, names, count))
         if table.is_complete:
             drops = guidance.decides(f"{what}. Should each count only once?")
     if drops is False:
@@ -56,6 +56,14 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
         )
     note = f"{what}, even with the same {proof}. Each counts once; to count all, add {option}=keep."
     return _keeping(rows, kept, names).with_note(f"{what}. Each counts once." if drops else note)
+
+
+def _equal_rows_note(table: Table, compared: Sequence[str], count: int) -> str:
+    counters = " and ".join(name for name in table.columns if name not in compared)
+    rows = "1 row that equals" if count == 1 else f"{count:,} rows that equal"
+    why = f" apart from {counters}" if counters else ", which may be chance"
+    fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove them"
+    return f"{table.name} has {rows} an earlier one{why}. All count; if they are copies, {fix}."
 
 
 def _is_counter(column: Column, table: Table) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from tondo.app.projects.draft.event_times import event_time, is_update_time
 from tondo.app.projects.draft.guidance import ColumnName
 from tondo.app.projects.draft.ids import is_named_id, is_row_id
-from tondo.app.projects.draft.key_names import subject
+from tondo.app.projects.draft.key_names import says_id, subject
 from tondo.app.projects.draft.links import Links
 from tondo.app.projects.draft.measures import count_groups, is_unique, key_codes, matching_rows
 from tondo.app.projects.draft.preparing import (
@@ -34,7 +34,8 @@ class Routes:
     to the original. ``changes`` says what a table has that its files have not. ``unused`` has the
     reasons why linked tables cannot be used. ``previous`` has the table from which each is
     reached, and ``followed`` the pairs of columns on the way, the nearer one first. ``added_up``
-    has the distant tables without a time whose totals were merged into another.
+    has the distant tables without a time whose totals were merged into another. The user
+    wants the ``kept`` columns to be read, even if they are named like ids.
     """
 
     tables: dict[str, Table]
@@ -47,10 +48,13 @@ class Routes:
     previous: dict[str, str] = field(default_factory=dict)
     followed: list[tuple[ColumnName, ColumnName]] = field(default_factory=list)
     added_up: list[str] = field(default_factory=list)
+    kept: Collection[ColumnName] = ()
 
     def is_id(self, table: str, name: str) -> bool:
         """Whether a column identifies something, so that its size means nothing."""
         column = self.tables[table].columns[name]
+        if self.origins.get((table, name), (table, name)) in self.kept and not says_id(name):
+            return (table, name) in self.ids
         # In a table of a few rows, any measurement may be unique and consecutive.
         is_counter = column.known > 10 and is_row_id(column)
         return (table, name) in self.ids or is_named_id(column) or is_counter
@@ -71,10 +75,14 @@ def time_of_events(table: Table) -> str:
 
 
 def find_routes(
-    tables: Sequence[Table], main: str, links: Links, ids: Collection[ColumnName]
+    tables: Sequence[Table],
+    main: str,
+    links: Links,
+    ids: Collection[ColumnName],
+    kept: Collection[ColumnName] = (),
 ) -> Routes:
     """Follows the best chain of links from the table ``main`` to each of the others."""
-    routes = Routes({table.name: table for table in tables}, set(ids))
+    routes = Routes({table.name: table for table in tables}, set(ids), kept=kept)
     routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
     previous = routes.previous = _previous(routes.tables, main, links)
     joins = {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 
 import numpy as np
@@ -19,6 +20,10 @@ from tondo.app.projects.draft.views import Facts, History
 
 _NEARLY_ALL, _FEW_ROOTS = 0.9, 0.01
 _FEWEST_ROWS, _MOST_CODES = 5, 12
+_ROLE = re.compile(
+    r"_by$|(assigned|reports|belongs|ship|bill|sold)_?to$|(^|_)(agent|approver|assignee|cashier"
+    r"|clerk|creator|doctor|manager|operator|owner|parent|referrer|rep|reviewer|supervisor)$"
+)
 
 
 def unnamed_keys(
@@ -113,6 +118,34 @@ def code_assumptions(
             f"These are quantities, so their means make sense: {', '.join(names)}. If one has "
             f"codes, name it like this: --id {names[0]}."
         )
+
+
+def possible_id_note(
+    inputs: Sequence[ColumnName],
+    views: Sequence[History | Facts],
+    routes: Routes,
+    screening: Screening,
+    guidance: Guidance,
+) -> str:
+    """Names the integers that are read as quantities but named like a role, as approved_by is."""
+    columns = [*inputs]
+    for view in views:
+        read = view.numbers if isinstance(view, History) else view.features
+        columns += [screening.origin(view.table.name, n) for n in read if n not in view.categories]
+    names = [
+        screening.label(table, name)
+        for table, name in dict.fromkeys(columns)
+        if _ROLE.search(name) and (table, name) not in guidance.keep | guidance.unlinked
+        if name != screening.evidence.outcome.column.name
+        if (column := as_key(routes.tables[table].columns[name])).dtype == "int"
+        if column.distinct > 2
+    ]
+    if not names:
+        return ""
+    return (
+        f"Check: these are read as quantities, but may be ids: {', '.join(names)}. If they are, "
+        f"add --id {','.join(names)}."
+    )
 
 
 def _may_be_codes(column: Column) -> bool:
