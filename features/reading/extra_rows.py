@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.reading.numbers import CURRENCIES, PLACEHOLDERS, UNIT_NAMES
+from tondo.features.reading.subtotals import subtotal_rows
 
 TOTALS, NOTE, UNITS, HEADER = "totals", "a note", "units", "a repeated header"
 _LOOKS = {TOTALS: "a total", NOTE: "a note"}
@@ -43,7 +44,7 @@ _LONG_LABEL = re.compile(rf"\W*(?:{_TOTAL})\b.{{0,40}}|.{{0,40}}\b(?:{_TOTAL})\W
 _ONLY_LABEL = re.compile(rf"\b(?:{_SUBTOTAL})\b", re.IGNORECASE)
 """Words that are not also names."""
 _MAY_BE_LABEL = r"(?i)tota|summe|gesamt|ergebnis|合计|合計|总计|小计"
-_IN_LABELS = b"aAeE\xe5\xe8"
+_IN_LABELS = b"aAeEuU\xe5\xe8"
 """Each of those words has one of these bytes, which numbers and dates lack."""
 _NOTE = re.compile(
     r"(?:#|\*+|//|--) ?[^\W\d]+ |```|©|[-=_*]{3}|\(?\d[\d,.]* (?:rows?|records?)\b|page \d"
@@ -121,7 +122,10 @@ def extra_rows(
             extra[row] = ExtraRow(f"row {first_row + row}", kind, text, is_kept=not is_certain)
             if is_certain:
                 sheet.leave_out(row, kind)
-    return extra
+    left_out = [index for index, row in extra.items() if not row.is_kept]
+    for row, label in sheet.subtotals(left_out).items():
+        extra.setdefault(row, ExtraRow(f"row {first_row + row}", TOTALS, label, is_kept=True))
+    return dict(sorted(extra.items()))
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +162,7 @@ class _Sheet:
         for column in columns:
             if column.null_count:
                 self._filled -= _mask(column.is_null())
+        self._texts = [column for column in columns if _may_have_labels(column)]
         self._labelled = self._with_labels()
         self._suspects = (self._labelled | self._sparse() | self._headers()) & (self._filled > 0)
         self._running: dict[int, npt.NDArray[np.float64]] = {}
@@ -198,15 +203,27 @@ class _Sheet:
         self._rows_left_out += 1
         self._has_subtotals |= kind == TOTALS
 
+    def subtotals(self, left_out: list[int]) -> dict[int, str]:
+        """The labels, by index, of rows that add up the others, apart from those ``left_out``."""
+        return subtotal_rows(self._texts, lambda: self._number_columns(left_out))
+
+    def _number_columns(self, left_out: list[int]) -> Iterator[npt.NDArray[np.float64]]:
+        for place in (place for place, shape in enumerate(self._shapes) if shape.is_number):
+            numbers = None
+            if self._decimal != ",":
+                with suppress(pa.ArrowInvalid):  # much faster, for plain numbers
+                    floats = self._columns[place].cast(pa.float64())
+                    numbers = floats.to_numpy(zero_copy_only=False, writable=True)
+            if numbers is None:
+                numbers = np.diff(self._running_sums(place))
+            numbers[left_out] = 0
+            yield numbers
+
     def _with_labels(self) -> Mask:
         labelled = np.zeros(self._rows, np.bool_)
-        for column in self._columns:
+        for column in self._texts:
             # One search through all of a column's bytes is much faster than one for each cell.
-            if (data := column.buffers()[2]) is None:
-                continue
-            text = data.to_pybytes()
-            if not any(byte in text for byte in _IN_LABELS):
-                continue
+            data = column.buffers()[2]
             ends = pa.py_buffer(np.array([0, data.size], np.int64))
             whole = pa.Array.from_buffers(pa.large_binary(), 1, [None, ends, data])
             if pc.match_substring_regex(whole, _MAY_BE_LABEL)[0].as_py():
@@ -444,6 +461,12 @@ class _Sheet:
                 number = float(re.sub(rf"[^\d{point}]", "", text).replace(",", "."))
                 return -number if re.search("[-(\u2212]", text) else number
         return math.nan
+
+
+def _may_have_labels(column: pa.Array) -> bool:
+    data = column.buffers()[2]
+    text = b"" if data is None else data.to_pybytes()
+    return any(byte in text for byte in _IN_LABELS)
 
 
 def _mask(flags: pa.Array) -> Mask:

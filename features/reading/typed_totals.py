@@ -10,19 +10,15 @@ from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.reading.casts import kind_of
 from tondo.features.reading.extra_rows import TOTALS, ExtraRow, Mask, described
 from tondo.features.reading.piece import Piece
+from tondo.features.reading.subtotals import LABELS, subtotal_rows
 
-_WORDS = ("all", "(all)", "overall", "total", "totals", "grand total", "subtotal", "sum", "gesamt")
-_LABELS = [
-    *dict.fromkeys(
-        spell(word) for word in _WORDS for spell in (str, str.capitalize, str.title, str.upper)
-    )
-]
 _NUMBERS = ("int", "float", "decimal")
 _MOST_CANDIDATES = 8
 """If more rows than this lack the most values, gaps are normal in the file."""
@@ -38,11 +34,11 @@ def totals_remarks(file: str, piece: Piece) -> tuple[str, ...]:
     numbers = [column for column in columns if kind_of(column.type) in _NUMBERS]
     if not numbers:
         return ()
-    rows = _sum_rows(columns, numbers) or _margin_row(columns)
+    rows = _sum_rows(columns, numbers) or _subtotals(columns, numbers) or _margin_row(columns)
     if not rows:
         return ()
     cells = (column[rows[0]].as_py() for column in columns if column.type == pa.string())
-    label = next((cell for cell in cells if cell in _LABELS), "")
+    label = next((cell for cell in cells if cell in LABELS), "")
     extra = [ExtraRow(f"row {piece.first_row + row}", TOTALS, label, is_kept=True) for row in rows]
     return tuple(described(file, extra))
 
@@ -78,16 +74,25 @@ def _sum_rows(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[
     return []
 
 
+def _subtotals(columns: Sequence[pa.Array], numbers: Sequence[pa.Array]) -> list[int]:
+    texts = [column for column in columns if column.type == pa.string()]
+    return [*subtotal_rows(texts, lambda: map(_floats, numbers))]
+
+
+def _floats(column: pa.Array) -> npt.NDArray[np.float64]:
+    return np.asarray(column.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False))
+
+
 def _gaps(column: pa.Array) -> Mask:
     """Whether each row has no value, or a word such as Total in its place."""
     gaps = column.is_null(nan_is_null=True)
     if column.type == pa.string():
-        gaps = pc.or_(gaps, pc.is_in(column, pa.array(["", *_LABELS])))
+        gaps = pc.or_(gaps, pc.is_in(column, pa.array(["", *LABELS])))
     return np.asarray(gaps.to_numpy(zero_copy_only=False))
 
 
 def _is_sum(column: pa.Array, row: int, is_term: Mask) -> bool:
-    numbers = column.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
+    numbers = _floats(column)
     terms = numbers[is_term & np.isfinite(numbers) & (numbers != 0)]
     if len(terms) < _FEWEST_TERMS or not abs(numbers[row]) > np.abs(terms).max():
         return False
@@ -102,7 +107,7 @@ def _margin_row(columns: Sequence[pa.Array]) -> list[int]:
     """
     texts = [column for column in columns if column.type == pa.string() and column[-1].as_py()]
     is_margin = bool(texts) and all(
-        column[-1].as_py() in _LABELS and pc.equal(column, column[-1]).true_count == 1
+        column[-1].as_py() in LABELS and pc.equal(column, column[-1]).true_count == 1
         for column in texts
     )
     return [len(columns[0]) - 1] if is_margin else []

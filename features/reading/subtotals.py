@@ -1,0 +1,51 @@
+"""Finds subtotals that look like data, such as a store named Total for each date and item."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+_WORDS = ("all", "(all)", "overall", "total", "totals", "grand total", "subtotal", "sum", "gesamt")
+LABELS = [
+    *dict.fromkeys(
+        spell(word) for word in _WORDS for spell in (str, str.capitalize, str.title, str.upper)
+    )
+]
+_FEWEST_ROWS, _MANY_ROWS = 2, 200
+_FEWEST_TERMS = 1.5
+"""The rows that a subtotal must stand for on average."""
+
+
+def subtotal_rows(
+    texts: Iterable[pa.Array], numbers: Callable[[], Iterable[npt.NDArray[np.float64]]]
+) -> dict[int, str]:
+    """The labels, by index, of rows that together have the sum of all others, in any order.
+
+    ``numbers`` returns the numeric columns, and is only called if one of ``texts`` has labels.
+    """
+    labels: dict[int, str] = {}
+    for column in texts:
+        matches = pc.index_in(column, pa.array(LABELS).cast(column.type))
+        count = len(column) - matches.null_count
+        if not _FEWEST_ROWS <= count <= matches.null_count / _FEWEST_TERMS:
+            continue
+        is_total = matches.is_valid().to_numpy(zero_copy_only=False)
+        if any(_have_same_sum(each[is_total], each[~is_total]) for each in numbers()):
+            words = (LABELS[index] for index in matches.drop_null().to_pylist())
+            labels.update(zip(np.flatnonzero(is_total).tolist(), words, strict=True))
+    return dict(sorted(labels.items()))
+
+
+def _have_same_sum(totals: npt.NDArray[np.float64], terms: npt.NDArray[np.float64]) -> bool:
+    totals, terms = (each[np.isfinite(each) & (each != 0)] for each in (totals, terms))
+    if not _FEWEST_ROWS <= len(totals) <= len(terms) / _FEWEST_TERMS:
+        return False
+    # A piece of a large file has only some of the rows of each group.
+    tolerance = 0.05 if len(totals) >= _MANY_ROWS else 1e-4
+    with np.errstate(over="ignore", invalid="ignore"):
+        return math.isclose(totals.sum(), terms.sum(), rel_tol=tolerance)
