@@ -48,9 +48,9 @@ class OpenRows:
     ) -> None:
         start, end = (table.columns[name] for name in period)
         # A row without an end has not been written again, so it never counts as open.
-        ends = replace(end, values=pc.max_element_wise(start.values, end.values))
-        starts = replace(start, values=pc.coalesce(start.values, end.values))
-        self._begun = Past(keys, moments + 1, event_keys, starts)
+        is_later = pc.greater(end.values, start.values).fill_null(False)
+        ends = replace(end, values=pc.if_else(is_later, end.values, start.values))
+        self._begun = Past(keys, moments + 1, event_keys, start)
         self._ended = Past(keys, moments + 1, event_keys, ends)
         self._counts = self._begun.count() - self._ended.count()
         self._end, self._companions = end.name, companions(table, end)
