@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from tests.unit.test_app_draft_structure import ROWS, Drafter, days, draft, loans, random
+from tondo.app.errors import BadInput
 
 __all__ = ["draft", "random"]
 Random = np.random.Generator
@@ -43,3 +44,37 @@ def test_rows_that_are_equal_by_chance_are_mentioned(draft: Drafter, random: Ran
     """They all count."""
     said = draft({"votes": {name: random.integers(0, 2, ROWS) for name in "aby"}}).said
     assert "892 rows that equal an earlier one, which may be chance. All count" in said
+
+
+def test_the_hint_for_a_daily_table_works(draft: Drafter, random: Random) -> None:
+    """--link refuses times, so both tables need a key."""
+    weather = {"date": days(range(240)), "heat": random.random(240)}
+    tables = {"loans": loans(random), "weather": weather}
+    assert "add --link loans.region=weather.region" in draft(tables).said
+    with pytest.raises(BadInput, match="a column such as region"):
+        draft(tables, link="loans.lent_at=weather.date")
+    tables = {name: {**columns, "region": "north"} for name, columns in tables.items()}
+    assert draft(tables, link="loans.region=weather.region").reads("heat")
+
+
+@pytest.mark.parametrize("labels", ["AA Aa aa", "AA Aa BB bb", "mW MW", "web Web app"])
+def test_labels_stay_apart_if_case_has_a_meaning(
+    draft: Drafter, random: Random, labels: str
+) -> None:
+    """Spellings of words are still merged."""
+    project = draft({"loans": loans(random, kind=random.choice(labels.split(), ROWS))})
+    assert project.reads("kind")
+    assert ("read_as" in project.definitions) == ("web" in labels)
+
+
+def test_a_column_that_is_left_out_gets_no_warning(draft: Drafter, random: Random) -> None:
+    """There is nothing to remove from definitions.py."""
+    weight = random.normal(2900, 700, 189).round()
+    births = {
+        "age": random.integers(15, 45, 189),
+        "weight": weight,
+        "y": weight < np.sort(weight)[59],
+    }
+    said = draft({"births": births}).said
+    assert "Left out: weight" in said
+    assert "Check: weight" not in said

@@ -213,6 +213,8 @@ def choose(
     for note in (*split_notes, *distant_subject_notes(main, outcome, facts, by)):
         screening.note(note)
     for column in inputs:
+        if "<" in main.columns[column].dtype:
+            screening.note(f"{column} has lists, and the model reads only their length.")
         if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
             screening.note(
                 f"The model learns about each {column}, and is tested on those that it has seen. "

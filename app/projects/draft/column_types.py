@@ -144,6 +144,10 @@ def _finding(
 
 def _of_typed(raw: RawColumn, values: pa.Array) -> Finding:
     dtype, why = natural_type(values.type)
+    if dtype and dtype.startswith("map"):
+        return Finding(None, "init makes no features from maps. Give each key its own column.")
+    if pa.types.is_uint64(values.type) and pc.max(values).as_py() >= 2**63:
+        return Finding(None, "it has integers of 2^63 or more. Store them as text or floats.")
     if pa.types.is_float64(values.type) and are_whole(values):
         # pandas stores whole numbers as floats as soon as one is missing.
         has_gaps = values.null_count or values.is_nan().true_count

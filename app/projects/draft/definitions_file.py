@@ -186,6 +186,8 @@ def _facts(facts: Facts) -> Iterator[Feature]:
     for name in facts.features:
         if facts.table.columns[name].dtype == "time":
             yield from _days_since(name, name)
+        elif facts.table.columns[name].dtype.startswith("list"):
+            yield f"{name}_length", f"f.last({_column(name)}.length())"
         else:
             yield name, f"f.last({_value(name, facts.categories)})"
 

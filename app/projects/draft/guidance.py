@@ -16,6 +16,10 @@ ColumnName = tuple[str, str]
 """The names of a table and of one of its columns."""
 FILE = "<file>"
 """The scope of an id that starts again in each file."""
+LINK_BY_PLACE = (
+    "To use the earlier rows of a table by date, add a column such as region to both files "
+    "(one value for all rows will do), and "
+)
 
 
 def no_answer(question: str, answers: Sequence[str]) -> str:
@@ -114,6 +118,11 @@ def find_option_column(
         raise BadInput(
             f"{option} names {column.name}, which is the column to predict",
             f"Name another column with {option}.",
+        )
+    if option == "--link" and column.dtype == "time":
+        raise BadInput(
+            f"{table.name}.{column.name} cannot be a key, because its type is time",
+            f"{LINK_BY_PLACE}name that with --link.",
         )
     if option != "--keep" and not (column.is_key or has_whole_numbers(column)):
         raise BadInput(

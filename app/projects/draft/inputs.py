@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from tondo.app.projects.draft.event_times import later_share
 from tondo.app.projects.draft.ids import is_row_id
@@ -54,7 +55,8 @@ def usable_columns(
                 screening.leave_out(table.name, name, why)
                 continue
             if has_same_row and name not in ids and not why:
-                screening.note(screening.evidence.warning(take(column, screening.evidence.rows)))
+                values = take(column, screening.evidence.rows)
+                screening.warn(table.name, name, screening.evidence.warning(values))
         usable.append(name)
     return usable
 
@@ -104,6 +106,10 @@ def _useless(table: Table, column: Column, time: str) -> str:
             return f"it is often later than {time}"
     if not column.known:
         return "it has no values"
+    if "<" in column.dtype:
+        has_one_length = len(pc.list_value_length(column.values).unique()) == 1
+        why = "init only uses the length of a list, which is the same in all rows"
+        return f"{why}. To use the items, give each its own column" if has_one_length else ""
     if column.distinct < 2 and column.known < table.rows:
         return (
             f"it has one value in {column.known:,} rows and is empty in the other "

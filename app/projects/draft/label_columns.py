@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import re
 import unicodedata
 from collections.abc import Callable, Mapping
 
@@ -15,6 +16,7 @@ _MOST_LABELS, _MOST_KEYS = 200, 100_000
 """Up to this many distinct values are labels, or may be keys with stray spaces."""
 _MOST_SPELLINGS = 200
 _FEW_LABELS, _FREQUENT, _MOST_TYPOS = 10, 20, 3
+_ALLELES = re.compile(r"(?:([a-z])[/|]?\1 ?)+")
 _PAIRS = (("yes", "no"), ("true", "false"), ("y", "n"), ("t", "f"), ("1", "0"))
 _TRUTH = {word: word == pair[0] for pair in _PAIRS for word in pair}
 _PARTNER = {"t": "f", "f": "t", "1": "0", "0": "1"}
@@ -39,6 +41,12 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
         ]
         counts = {text: count for text, count in counts.items() if text not in empty}
         spellings = _flag_spellings(counts) if is_flag else _spellings(counts, _folded)
+        if not is_flag and (codes := _case_sensitive(counts)):
+            spellings = _spellings(counts, _trimmed)
+            finding.notes.append(
+                f"{raw.name} has {listed(codes)}, which are all frequent and stay apart. If they "
+                "mean the same, correct the file."
+            )
         typos = _typos(counts, spellings, is_flag=is_flag)
         finding.read_as_empty(raw, empty, "no value")
         finding.read_as_empty(raw, typos, "probably a typo")
@@ -55,6 +63,18 @@ def as_labels(raw: RawColumn, *, is_outcome: bool) -> Finding:
             end = f"It is read as the usual spelling{others}: see read_as= in definitions.py."
         finding.notes.append(f"{start} {end}")
     return finding
+
+
+def _case_sensitive(counts: Mapping[str, int]) -> list[str]:
+    """Frequent labels whose case has a meaning: genotypes, or all that a column distinguishes."""
+    rare = RARE * sum(counts.values())
+    groups: dict[str, set[str]] = {}
+    for text in (text for text in counts if counts[text] > rare):
+        groups.setdefault(_trimmed(text).casefold(), set()).add(_trimmed(text))
+    has_one_word = len({*map(_folded, counts)}) == 1
+    if not (has_one_word or all(map(_ALLELES.fullmatch, groups))):
+        return []
+    return sorted(text for group in groups.values() if len(group) > 1 for text in group)
 
 
 def _trimmed(text: str) -> str:

@@ -51,6 +51,8 @@ def group_codes(columns: Sequence[pa.Array]) -> Ints:
 
 
 def _codes(values: pa.Array) -> Ints:
+    if pa.types.is_nested(values.type):  # Arrow cannot compare lists
+        values = pa.array([v if v is None else repr(v) for v in values.to_pylist()], pa.string())
     return np.asarray(values.dictionary_encode().indices.fill_null(-1), dtype=np.int64)
 
 

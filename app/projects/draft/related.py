@@ -487,6 +487,8 @@ class Related:
 
     def _describes(self, column: Column, *, is_id: bool) -> bool:
         """Whether a column can say something about an entity other than which one it is."""
+        if "<" in column.dtype:
+            return False
         if column.dtype == "time":  # its age, which needs a time to count from
             return bool(self._time) and not is_update_time(column.name)
         if column.dtype == "str" and column.distinct > max(10, column.known // 2):
@@ -510,10 +512,16 @@ class Related:
                 why = self._totals.reason(join.columns, take(column, all_rows))
             if not why:
                 label = self._screening.label(table.name, column.name)
-                self._screening.note(self._evidence.warning(replace(values, name=label)))
+                self._screening.warn(
+                    table.name, column.name, self._evidence.warning(replace(values, name=label))
+                )
                 if self._time and is_unique(table, join.other_columns):
                     current = replace(take(column, all_rows), name=label)
-                    self._screening.note(self._totals.end_rows(join.columns).warning(current))
+                    self._screening.warn(
+                        table.name,
+                        column.name,
+                        self._totals.end_rows(join.columns).warning(current),
+                    )
             if not (why and self._screening.suspect(table.name, column.name, why)):
                 yield column.name
 

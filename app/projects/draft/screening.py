@@ -28,6 +28,7 @@ class Screening:
         self.notes: list[str] = []
         self.suspects: list[str] = []
         self._main, self._guidance, self._origins = main, guidance, origins
+        self._warnings: dict[str, str] = {}
         self._kept = set(guidance.keep)
 
     def origin(self, table: str, name: str) -> ColumnName:
@@ -51,7 +52,14 @@ class Screening:
 
     def leave_out(self, table: str, name: str, why: str) -> None:
         """Records why the model does not read a column."""
-        self.left_out.setdefault(self.label(table, name), why)
+        label = self.label(table, name)
+        self.left_out.setdefault(label, why)
+        self.notes = [text for text in self.notes if self._warnings.get(text) != label]
+
+    def warn(self, table: str, name: str, text: str) -> None:
+        """Adds a note about a column, which is withdrawn if the column is left out later."""
+        self._warnings[text] = self.label(table, name)
+        self.note(text)
 
     def suspect(self, table: str, name: str, why: str) -> bool:
         """Leaves out a possible leak unless the user vouches for it; returns whether it did."""

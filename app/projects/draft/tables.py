@@ -48,6 +48,8 @@ class Column:
     @cached_property
     def distinct(self) -> int:
         """The number of different values."""
+        if "<" in self.dtype:  # Arrow cannot compare lists
+            return len(set(map(repr, self.values.drop_null().to_pylist())))
         return int(pc.count_distinct(self.values, mode="only_valid").as_py())
 
     @property

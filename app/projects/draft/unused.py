@@ -5,8 +5,11 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Sequence
 
+from tondo.app.projects.draft.guidance import LINK_BY_PLACE
+from tondo.app.projects.draft.ids import as_key
 from tondo.app.projects.draft.links import Link, Links
-from tondo.app.projects.draft.routes import Routes
+from tondo.app.projects.draft.routes import Routes, time_of_events
+from tondo.app.projects.draft.snapshots import stamped_period
 from tondo.app.projects.draft.tables import Table
 
 
@@ -26,7 +29,7 @@ def unused_tables(
                 f"it describes them instead, add --link {main}.COLUMN={name}.COLUMN"
             )
         elif name not in reached:
-            reasons[name] = _not_linked(name, main, links, reached)
+            reasons[name] = _not_linked(table, main, links, reached)
         elif name in routes.unused:
             reasons[name] = routes.unused[name]
         elif holder in routes.unused:
@@ -47,7 +50,9 @@ def _direct_link(name: str, main: str, links: Links) -> str:
     return ""
 
 
-def _not_linked(name: str, main: str, links: Links, reached: set[str]) -> str:
+def _not_linked(table: Table, main: str, links: Links, reached: set[str]) -> str:
+    name = table.name
+
     def would_connect(link: Link) -> bool:
         return name in link.tables and bool(link.tables & reached)
 
@@ -63,6 +68,20 @@ def _not_linked(name: str, main: str, links: Links, reached: set[str]) -> str:
     if others := sorted(links.reachable(name) - {name}):
         linked = " and ".join(others)
         return f"it is linked with {linked}, but not with {main}. Name a link with {option}"
+    time = time_of_events(table)
+    has_keys = any(as_key(column).is_key for column in table.columns.values())
+    is_calendar = (
+        time
+        and table.columns[time].is_unique
+        and stamped_period(table.columns[time], table.format.zone or "UTC")
+    )
+    if is_calendar or (time and not has_keys):
+        return (
+            f"no key that it shares with {main} was found, and init cannot link tables by a time "
+            f"alone ({name}.{time}). {LINK_BY_PLACE}add --link {main}.region={name}.region"
+        )
+    if not has_keys:
+        return f"it has no integers or text that could be a key. Add a key of {main} to the file"
     return f"no link to it was found in the names or values of columns. Name one with {option}"
 
 
