@@ -71,7 +71,7 @@ def test_every_type_is_used_or_named(tmp_path: Path, random: Random, time: str) 
     lines = draft_project(tmp_path / "p", "p", files, "y", format=Format(), time=time)
     project = Draft(tmp_path / "p", "\n".join(lines))
     for name in (f"{table}_{name}" for table in tables for name in VALUES):
-        assert name in project.said or project.reads(name)
+        assert name in project.said or project.reads(f"{name}(_a)?")  # a struct is flattened
     assert "loans_texts has lists, and the model reads only their length" in project.said
     project.load()
 

@@ -48,6 +48,11 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
 
     Raises BadInput for a column without at least two values, or that does not allow the answer.
     """
+    if "<" in column.dtype:
+        raise BadInput(
+            f"{column.name} has lists, which cannot be predicted",
+            "Name a column with one value in each row with --predict.",
+        )
     outcome = _usual_outcome(column)
     if answer in ("", outcome.answer):
         return outcome
