@@ -43,9 +43,11 @@ def test_duplicates_with_an_id_or_time_count_once(
 def test_equal_lines_are_a_question(draft: Drafter, random: Random) -> None:
     """Unless chance explains them."""
     tables = shop(random)
-    assert "duplicate" not in draft(tables).said
+    said = draft(tables).said
+    assert "which may be chance. All count" in said
+    assert "duplicate row" not in said
     lines = tables["order_items"] = with_copies(tables["order_items"], 0.1)
-    assert "add --duplicates order_items=drop" in draft(tables).said
+    assert "score are wrong: add --duplicates order_items=drop" in draft(tables).said
     for action, rows in {"drop": lines.drop_duplicates(), "keep": lines}.items():
         project = draft(tables, duplicates=f"order_items={action}")
         totals = stored(project, "order_items_summary").quantity_sum
