@@ -176,8 +176,8 @@ def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
         units = (unit for unit in (1, MILLISECOND, SECOND) if low <= number * unit <= high)
         return next((unit for unit in units if _are_different(unit, scale.unit)), None)
     if name in ("hours", "days"):
-        units = (1, MILLISECOND, SECOND)
-        return next((unit for unit in units if is_multiple(number * unit, DAY)), None)
+        smaller = (1, MILLISECOND, SECOND)
+        return next((unit for unit in smaller if is_multiple(number * unit, DAY)), None)
     is_millis = is_multiple(number, 3_600_000) and not is_multiple(number, SECOND)
     if name == "seconds":
         return MILLISECOND if is_millis and op in _COMPARISONS else None

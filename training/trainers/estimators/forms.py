@@ -46,7 +46,7 @@ def forms_of(
     ``signature`` has MLflow's type for each column, if MLflow saved the estimator.
     """
     by_name = {column.name: column for column in columns}
-    encoded, converted, forms, remarks = encoder_categories(readers), [], {}, []
+    encoded, converted, forms, remarks = encoder_categories(readers), [], {}, list[str]()
     pandas = dict(pair for reader in readers for pair in _pandas_categories(reader, by_name, rows))
     form: Form | None
     for name, column in by_name.items():
