@@ -111,6 +111,11 @@ def put_in(
     has_several_files = len(data_files(files)) > 1 if files else False
     reviewed = _reviewed(platform, library, source, report, span, again, has_several_files)
     done["remarks"] += [*remarks, *reviewed]
+    if source.has_facts and report.replaced and _views(library, source):
+        done["remarks"].append(
+            f"{source.table} has no times, so its new rows now hold for all time, also in joins "
+            "for the past. To record a change instead of a correction, load without --replace"
+        )
     views = [] if done["nothingToDo"] else to_materialize(platform, library, source)
     if sync or report.rows or report.replaced:
         views += outdated_views(platform, library, source)

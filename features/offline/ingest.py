@@ -537,23 +537,11 @@ def replace_range(
     remarks = (
         *report.remarks,
         *about_day,
-        *(
-            _lost_history(source, result.removed)
-            if source.has_facts
-            else losses(source.table, old_days, new_days)
-        ),
+        *(() if source.has_facts else losses(source.table, old_days, new_days)),
         *(erased_values(source.table, old_values, new_values) if new_days else ()),
         *_elsewhere(source, screen.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)
-
-
-def _lost_history(source: Source, removed: int) -> Iterator[str]:
-    if removed:
-        yield (
-            f"{source.table} has no times, so its new rows now hold for all time, also in joins "
-            "for the past. To record a change instead of a correction, load without --replace"
-        )
 
 
 def _lacking_columns(lake: Lake, intake: Intake) -> list[str]:
