@@ -88,7 +88,6 @@ def test_a_row_that_is_not_data_is_left_out_and_named(
         [HEADER, *LINES, "s12,,,,"],
         [HEADER, *LINES, ",,,500,2"],
         ["brand,town,fee", "Total,Metz,3", *["Esso,Lyon,4"] * 9, "Total,,5", "Esso,Lyon,4"],
-        ["year,sex,n", *(f"{y},{s}" for y in range(2000, 2005) for s in ("f,2", "m,3", "Total,5"))],
         ["town,x,y", *(f"{name},1,2" for name in "ABCDEFG"), "New York,,"],
         ["name,fee", "Ada,unknown", *(f"{name},1" for name in "ABCDEFG")],
         ["text,kind", *["a b c,x"] * 9, "Note: this is a text,x", "in total,y"],
@@ -97,9 +96,18 @@ def test_a_row_that_is_not_data_is_left_out_and_named(
 def test_a_row_that_only_resembles_totals_or_a_note_is_data(
     tmp_path: Path, lines: list[str]
 ) -> None:
-    """Total is also a company, and a category of statistics."""
+    """Total is also a company."""
     rows, remarks = read(tmp_path, lines, dict.fromkeys(lines[0].split(","), "str"))
     assert (len(rows), remarks) == (len(lines) - 1, "")
+
+
+def test_a_category_that_sums_the_others_is_loaded_with_a_remark(tmp_path: Path) -> None:
+    """It may be wanted, but a sum over the table would count everything twice."""
+    lines = [f"{y},{s}" for y in range(2000, 2005) for s in ("f,2", "m,3", "Total,5")]
+    schema = dict.fromkeys(["year", "sex", "n"], "str")
+    rows, remarks = read(tmp_path, ["year,sex,n", *lines], schema)
+    assert len(rows) == len(lines)
+    assert "kept row 3, which looks like a total ('Total'), and 4 more" in remarks
 
 
 @pytest.mark.parametrize("end", ["s12,Bergen,2024-05\n", "s12\n", "The rest of a te"])
