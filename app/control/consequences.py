@@ -73,7 +73,7 @@ class Consequences:
         return (*effects, *self._learned(before, resource))
 
     def _stored_rows(self, old: object, new: object) -> Iterator[str]:
-        """What a change of a source means for the rows that it already has."""
+        """Describes how a change to a source affects its stored rows."""
         if not isinstance(old, Source) or not isinstance(new, Source):
             return
         if old.at is not None or self.sizes.get(old.table, TableSize(0)).rows:

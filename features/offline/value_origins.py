@@ -37,7 +37,7 @@ class ValueOrigin:
 
 @dataclass(frozen=True, slots=True)
 class NameScope:
-    """What expressions can read: a table's columns, and features named as in ``Expr.names``."""
+    """The columns and features that expressions can read, named as in ``Expr.names``."""
 
     table: ColumnReader | None = None
     features: dict[str, list[ValueOrigin]] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""What a load would report is also reported for rows that reach features in another way."""
+"""Joins and materializations report the same problems in the data as loads do."""
 
 import os
 from datetime import UTC, datetime, timedelta

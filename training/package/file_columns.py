@@ -19,7 +19,7 @@ _GENERIC = re.compile(
     r"|(l_)?([a-z]|xs|xb|in|inp|args?|batch|data|feats?|obs|rows?|samples?|src|values?|x_(in|train|test))?[\W\d_]*",
     re.IGNORECASE,
 )
-"""What people and exporters call a tensor without saying which column it holds."""
+"""Generic tensor names, which do not identify a column."""
 _SHOWN = 20
 
 
