@@ -11,6 +11,7 @@ from pyiceberg.expressions import BooleanExpression
 from pyiceberg.io.pyarrow import ArrowScan, schema_to_pyarrow
 from pyiceberg.schema import Schema
 from pyiceberg.table import StaticTable, Table
+from pyiceberg.table.snapshots import Snapshot
 from pyiceberg.types import NestedField
 
 from tondo.features.errors import NotFound
@@ -40,8 +41,18 @@ class IcebergEvents(OutsideTable):
         return 0 if snapshot is None else snapshot.snapshot_id
 
     def as_of(self, moment: int) -> int:
-        """The id of the snapshot that was the current one at a time; 0 if there was none."""
-        snapshot = self._table().snapshot_as_of_timestamp(moment // 1_000)
+        """The id of the snapshot that was the current one at a time; 0 if there was none.
+
+        Raises NotFound if that snapshot may have expired.
+        """
+        table, moment_ms = self._table(), moment // 1_000
+        snapshot = table.snapshot_as_of_timestamp(moment_ms)
+        later = [entry.snapshot_id for entry in table.history() if entry.timestamp_ms > moment_ms]
+        if later and _has_expired_between(table, snapshot, table.snapshot_by_id(later[0])):
+            raise NotFound(
+                f"{self.address} no longer has its snapshots from that time",
+                "The table's own maintenance has expired them. Use a later time.",
+            )
         return 0 if snapshot is None else snapshot.snapshot_id
 
     def rows(self, snapshot: int, types: Types, where: Sequence[Condition]) -> Iterator[pa.Table]:
@@ -93,6 +104,17 @@ class IcebergEvents(OutsideTable):
                 return catalog_called(place.catalog).load_table(place.table)
             except (NoSuchTableError, FileNotFoundError):
                 raise NotFound(f"there is no Iceberg table {place}", HINT) from None
+
+
+def _has_expired_between(table: Table, earlier: Snapshot | None, later: Snapshot | None) -> bool:
+    """Whether snapshots are missing between two neighbors in the table's history."""
+    if later is None:
+        return True
+    if later.parent_snapshot_id is not None:
+        return table.snapshot_by_id(later.parent_snapshot_id) is None
+    # PyIceberg clears the link to a parent that it expires, so only the numbering shows the gap.
+    previous_number = earlier.sequence_number if earlier else 0
+    return (later.sequence_number or 0) > (previous_number or 0) + 1
 
 
 def _fields(table: Table, snapshot: int) -> list[NestedField]:

@@ -195,6 +195,22 @@ def test_a_snapshot_that_is_gone_is_named(fresh: Outside, tmp_path: Path) -> Non
         rebuild(made, tmp_path / "again.parquet", local_join(lake))
 
 
+@pytest.mark.parametrize("expired", [0, 1])
+def test_a_time_whose_iceberg_snapshot_has_expired_is_refused(tmp_path: Path, expired: int) -> None:
+    """Neither an empty table nor the snapshot before it takes its place."""
+    at = KINDS["iceberg"](tmp_path, payments())
+    for _ in range(2):
+        grown(at, tmp_path / "warehouse")
+    table, events = warehouse(tmp_path / "warehouse").load_table(at.table), open_outside(source(at))
+    history = table.history()
+    assert events.as_of((history[0].timestamp_ms - 1) * 1_000) == 0
+    table.maintenance.expire_snapshots().by_id(history[expired].snapshot_id).commit()
+    with pytest.raises(NotFound, match="no longer has its snapshots"):
+        events.as_of(history[expired].timestamp_ms * 1_000)
+    for entry in history[expired + 1 :]:
+        assert events.as_of(entry.timestamp_ms * 1_000) == entry.snapshot_id
+
+
 def lose_the_past(at: Outside, folder: Path) -> None:
     """Removes what only earlier snapshots need."""
     if isinstance(at, Parquet):
