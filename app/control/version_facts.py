@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import ast
 from collections import defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from itertools import pairwise
 from typing import Any, Literal, get_args
 
 from tondo.app.control.conditions import evaluate
@@ -16,6 +18,7 @@ AlertKind = Literal[
 ]
 CHOICES = {"alert": get_args(AlertKind)}
 """The values of names that have only a few."""
+_FRACTIONS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
 
 
 def facts_of(
@@ -52,6 +55,19 @@ def metrics_in(condition: str) -> set[str]:
     facts = example_facts()
     evaluate(condition, facts)  # which adds each name that it looks up
     return {*facts["metrics"], *facts["champion"]["metrics"]}
+
+
+def thresholds_above_one(condition: str) -> Iterator[tuple[str, float]]:
+    """The metrics from 0 to 1 that a valid condition compares with a larger number, with it."""
+    for node in ast.walk(ast.parse(condition.strip(), mode="eval")):
+        operands = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
+        for pair in (*pairwise(operands), *pairwise(reversed(operands))):
+            match pair:
+                case (
+                    ast.Attribute(attr=name) | ast.Subscript(slice=ast.Constant(str() as name)),
+                    ast.Constant(int() | float() as threshold),
+                ) if name in _FRACTIONS and threshold > 1:
+                    yield name, threshold
 
 
 def _about(version: ModelVersion, now: int) -> Facts:

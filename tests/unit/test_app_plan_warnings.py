@@ -97,3 +97,22 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
     remarks = store.materialize("spending")["remarks"]
     assert re.search("days old .* are empty for every card", remarks[0])
     assert store.example("shop.fraud")["remarks"] == remarks
+
+
+@pytest.mark.parametrize(
+    ("fields", "warning"),
+    [
+        ("when: version, only_if: metrics.auc > 80", "For 80%, write 0.8."),
+        ("when: version, only_if: 0 < 92.5 <= champion.metrics.f1", "write 0.925."),
+        ("when: version, only_if: metrics.auc * 100 > 80 and metrics.rmse < 80", None),
+        ("when: schedule, cron: '*/90 * * * *'", "acts like */60"),
+        ("when: schedule, cron: '*/30 * * * *'", None),
+    ],
+)
+def test_numbers_beyond_their_range_get_a_warning(
+    shop: Path, fields: str, warning: str | None
+) -> None:
+    """Percentages where a metric is a fraction, and cron steps that exceed their field."""
+    add(shop, "rule.yaml", resource("Rule", f"{{given: shop.fraud, {fields}}}"))
+    warnings = python_api.open().plan(shop)["warnings"]
+    assert [warning in each for each in warnings] == ([True] if warning else [])
