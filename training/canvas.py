@@ -5,12 +5,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.checks import checked_duration, set_fields
 from tondo.features.creations import record
-from tondo.features.durations import SECOND, from_timedelta
+from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import Expr, col, micros
@@ -251,9 +251,8 @@ class CanvasModel:
     refit: bool = False
 
     def __post_init__(self) -> None:
-        expires_after: object = self.expires_after
-        if isinstance(expires_after, timedelta):
-            set_fields(self, expires_after=int(from_timedelta(expires_after)))
+        if (duration := as_duration(self.expires_after)) is not self.expires_after:
+            set_fields(self, expires_after=int(duration))
         check_fields(
             self,
             search=Mapping[str, Any],

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import dataclass, replace
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import Any, ClassVar
 
 from tondo.features.checks import checked_duration, lacks_unit, set_fields
-from tondo.features.durations import is_duration
+from tondo.features.durations import as_duration, is_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import micros
 from tondo.features.offline.splits import PARTS, EntitySplit, entity_splits
@@ -93,8 +93,8 @@ class RollingSplit:
     def __post_init__(self) -> None:
         check_fields(self, train=Any, validate=Any, test=Any)
         for name in ("train", "validate", "test"):
-            length = getattr(self, name)
-            is_length = is_duration(length) or isinstance(length, timedelta)
+            length = as_duration(getattr(self, name))
+            is_length = is_duration(length)
             if not is_length and (type(length) is not int or length <= 0 or lacks_unit(length)):
                 raise DefinitionError(
                     f"{length!r} is not the length of a period",
