@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -23,6 +23,7 @@ from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.table_owners import check_new_tables
 from tondo.app.projects.history_notes import with_history_notes
+from tondo.app.projects.leftovers import leftover_warnings
 from tondo.app.projects.loading import check_against_tables, load_path, load_paths
 from tondo.app.projects.references import unknown_references
 from tondo.app.projects.unmatched_names import unmatched_names
@@ -153,11 +154,13 @@ def _change(
     arguments: Data,
     file_warnings: Sequence[str] = (),
 ) -> PlannedChange:
+    whole, is_undo = arguments["whole"], arguments.get("is_undo", False)
     if _is_limited(platform):  # the control plane does not know what is hidden from the caller
-        is_undo = arguments.get("is_undo", False)
-        planned, _ = _planned(platform, resources, arguments["whole"], is_undo=is_undo)
+        planned, _ = _planned(platform, resources, whole, is_undo=is_undo)
     else:
         planned = _with_references(platform, resources, commands.ask("plan", arguments))
+        if not is_undo:
+            planned = _with_warnings(planned, leftover_warnings(platform, resources, whole))
     planned = _with_warnings(planned, file_warnings)
     return PlannedChange(
         platform, commands, arguments, resources, planned, file_warnings=file_warnings
@@ -182,7 +185,7 @@ def _with_references(platform: Platform, resources: Sequence[Resource], planned:
     return _with_warnings(with_history_notes(platform, resources, planned), names)
 
 
-def _with_warnings(planned: Data, warnings: Sequence[str]) -> Data:
+def _with_warnings(planned: Data, warnings: Iterable[str]) -> Data:
     return {**planned, "warnings": list(dict.fromkeys([*planned["warnings"], *warnings]))}
 
 
@@ -223,6 +226,8 @@ def _planned(
         planned = plan_in(catalog, gallery, resources, whole, sizes, is_undo=is_undo, caller=caller)
         current = [stored.resource for stored in catalog.list()]
     data = {**planned.data(), "position": position}
+    if not is_undo:
+        data = _with_warnings(data, leftover_warnings(platform, resources, whole))
     return _with_references(platform, resources, data), current
 
 

@@ -1,0 +1,43 @@
+"""Finds resources that were removed from a file, but stay because only that file is applied."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+
+from tondo.app.control.resources import Resource
+from tondo.app.control.visibility import Visibility
+from tondo.app.platform.compose import Platform
+
+
+def leftover_warnings(
+    platform: Platform, resources: Sequence[Resource], whole: Collection[str]
+) -> Iterator[str]:
+    """A warning for each such file; ``whole`` lists the projects that are applied completely."""
+    files = {_file_id(r): r.origin for r in resources if r.origin and r.project not in whole}
+    if not files:
+        return
+    with platform.catalog() as catalog:
+        current = catalog.resources()
+    addresses = {resource.address for resource in resources}
+    leftovers: dict[str, list[Resource]] = defaultdict(list)
+    for resource in filter(Visibility(platform.identity, current).includes, current):
+        if resource.address not in addresses and (file := files.get(_file_id(resource))):
+            leftovers[file].append(resource)
+    for file, removed in leftovers.items():
+        names = ", ".join(resource.address for resource in removed)
+        hint = "Apply the project's folder" if removed[0].project else "Use tondo delete"
+        yield (
+            f"{file} no longer defines {names}, but applying a single file deletes nothing. "
+            f"{hint} for that."
+        )
+
+
+def _file_id(resource: Resource) -> tuple[str, ...]:
+    """Identifies the file of a resource, also in another copy of its project."""
+    path = Path(resource.origin)
+    if not resource.project:
+        return path.parts
+    model_folder = path.parent.name if path.parent.parent.name == "models" else ""
+    return resource.project, model_folder, path.name
