@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import timedelta
 from typing import Any
 
 from tondo.features.durations import (
@@ -46,12 +47,18 @@ def check_duration(place: str, name: str, value: Any, least: int = MILLISECOND) 
 
     Anything below a millisecond is probably a number without its unit, as in ``over(7)``.
     """
+    if isinstance(value, Duration) and value < least:
+        raise DefinitionError(
+            f"{place}: {name or 'a window'} cannot be {duration(value)}",
+            f"Use at least {duration(least)}, or leave it out if it is optional.",
+        )
     if value is not None and (
         type(value) not in (int, Duration, BareNumber) or not least <= value <= CALENDAR
     ):
         what = f"{name}={value!r}" if name else repr(value)
+        examples = "days(7)" if least >= DAY else "hours(3) or days(7)"
         raise DefinitionError(
-            f"{place}: {what} is not a duration", "Use, for example, hours(3) or days(7)."
+            f"{place}: {what} is not a duration", f"Use, for example, {examples}."
         )
 
 
@@ -61,6 +68,7 @@ def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND
     Raises DefinitionError for anything else, and for a number that was evidently meant in
     another unit.
     """
+    check_pandas_timedelta(value)
     value = as_duration(value)
     if isinstance(value, ScaledDuration) and abs(value) <= CALENDAR:
         value = Duration(round(float(value)))
@@ -79,6 +87,20 @@ def checked_duration(place: str, name: str, value: Any, least: int = MILLISECOND
         f"{place}: {what} has no unit, and as microseconds it is only {duration(value)}",
         how_to_write(value),
     )
+
+
+def check_pandas_timedelta(value: Any) -> None:
+    """Raises DefinitionError for ``pd.Timedelta(days(7))``, which pandas reads as nanoseconds."""
+    if not isinstance(value, timedelta) or getattr(value, "unit", "") != "ns":
+        return
+    length = abs(int(as_duration(value)))
+    if is_round_in_another_unit(length) and _is_round_length(length * 1_000):
+        call = _as_call(length * 1_000)
+        raise DefinitionError(
+            f"{value!r} looks like pd.Timedelta({call}), which pandas reads as nanoseconds",
+            f"Write {call} without pandas, or milliseconds({length // MILLISECOND}) if the "
+            "shorter length is right.",
+        )
 
 
 def how_to_write(number: int, *, as_text: bool = False) -> str:

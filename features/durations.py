@@ -156,6 +156,10 @@ class Duration(_Arithmetic, int):
 
     __slots__ = ()
 
+    def total_seconds(self) -> float:
+        """The length in seconds, as ``timedelta.total_seconds()`` gives it."""
+        return int(self) / SECOND
+
 
 class ScaledDuration(_Arithmetic, float):
     """A duration that was divided, or multiplied by a float: a ``float`` of microseconds.
@@ -255,7 +259,8 @@ def _length(unit: str, count: Any, size: int) -> Duration:
     if isinstance(count, bool) or not isinstance(count, Integral):
         raise DefinitionError(
             f"{unit}({count!r}) is not a whole number of {unit}",
-            "Use an int, if necessary of a smaller unit.",
+            "Use an int, if necessary of a smaller unit. For a column, write "
+            f"col('n') * {unit}(1).",
         )
     _register_with_yaml()
     return Duration(int(count) * size)

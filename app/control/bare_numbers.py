@@ -10,6 +10,7 @@ from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.features.checks import how_to_write, is_round_in_another_unit, lacks_unit
 from tondo.features.durations import MILLISECOND, is_duration
+from tondo.features.yaml_text import Unquoted
 
 _DURATION = re.compile(r"[0-9]+(µs|ms|s|min|h|d)")
 _TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
@@ -18,18 +19,24 @@ _TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")
 def doubtful_numbers(
     spec: Any, readable: Any, path: tuple[str | int, ...] = ()
 ) -> Iterator[tuple[tuple[str | int, ...], str]]:
-    """The paths of accepted durations that look like days in milliseconds, with a warning each."""
+    """The paths of accepted durations that were written without a unit, with a warning each."""
     if isinstance(spec, Mapping) and isinstance(readable, Mapping):
         for name, value in spec.items():
             yield from doubtful_numbers(value, readable.get(name), (*path, name))
     elif isinstance(spec, list) and isinstance(readable, list):
         for index, (value, text) in enumerate(zip(spec, readable, strict=False)):
             yield from doubtful_numbers(value, text, (*path, index))
-    elif (
-        type(spec) is int and _DURATION.fullmatch(str(readable)) and is_round_in_another_unit(spec)
-    ):
-        hint = how_to_write(spec, as_text=True)
-        yield path, f"is only {readable}, because a bare number means microseconds. {hint}"
+    elif _DURATION.fullmatch(str(readable)):
+        number = spec.meaning if isinstance(spec, Unquoted) else spec
+        if type(number) in (int, float) and number:
+            yield path, _bare_number_warning(int(number), readable)
+
+
+def _bare_number_warning(number: int, readable: str) -> str:
+    reason = "because a bare number means microseconds"
+    if is_round_in_another_unit(number):
+        return f"is only {readable}, {reason}. {how_to_write(number, as_text=True)}"
+    return f"is {readable}, {reason}. Add the unit: {readable}, {number}ms or {number}s."
 
 
 def check_bare_numbers(place: str, given: Any, readable: Any) -> None:

@@ -95,6 +95,12 @@ def _refusing(check: Callable[[str], object]) -> AfterValidator:
     return AfterValidator(checked)
 
 
+def _at_least_a_day(length: int) -> int:
+    if length < DAY:
+        raise Refused(f"{duration(length)} is less than a day", "Write it in days, such as 365d.")
+    return length
+
+
 _FOR_PEOPLE = "for people"
 Condition = Annotated[str, _refusing(lambda c: check(c, example_facts(), CHOICES) if c else None)]
 Cron = Annotated[str, _refusing(lambda cron: check_cron(cron) if cron else None)]
@@ -149,7 +155,7 @@ class ProjectSpec(Spec):
     tier: Annotated[int, Field(ge=1, le=4)] = 3
     slo: Slo = Field(default=Slo(), validate_default=True)
     retention: Duration = days(365)
-    keep_predictions: Annotated[Duration, Field(ge=DAY)] | None = None
+    keep_predictions: Annotated[Duration, AfterValidator(_at_least_a_day)] | None = None
     members: Mapping[Member, Literal["viewer", "developer", "owner"]] = Field(default_factory=dict)
     shared: tuple[Name, ...] = ()
 

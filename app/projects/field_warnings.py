@@ -67,6 +67,11 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
     for part, size in zip(str(spec.get("cron")).split(), _CRON_SIZES, strict=False):
         if (step := re.fullmatch(r"\*/(\d+)", part)) and int(step[1]) > size:
             yield ("cron",), f"has {part}, which acts like */{size}: a step cannot leave its field."
+    steps = (resource.spec.get("rollout") or {}).get("steps")
+    if steps and steps[0] < 1 and steps[-1] <= 1:
+        yield ("rollout", "steps"), f"are in percent, so the last one is only {steps[-1]:g}%."
+    if resource.kind == "Monitor" and not resource.spec["window"]:
+        yield ("window",), "is 0, so the monitor has no rows to check. Write, for example, 30d."
     yield from doubtful_numbers(spec, readable_spec(resource.kind, resource.spec))
     for (kind, name), (needed, has_effect) in _NEEDS.items():
         if kind == resource.kind and not has_effect(resource.spec):

@@ -11,7 +11,9 @@ from tondo.app.control.unit_warnings import UnitCheck
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.source_lines import location_prefix
 from tondo.app.projects.training_settings import read_settings
+from tondo.features.checks import how_to_write, is_round_in_another_unit
 from tondo.features.definitions import Source
+from tondo.features.durations import duration
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
@@ -54,3 +56,14 @@ def unit_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) 
         yield from check.expression_warnings(address, model.columns or {}, {})
         for name, expr in (*expressions.items(), *(model.columns or {}).items()):
             yield from (f"{address}: {name} {text}" for text in feature_problems(expr))
+        yield from _bare_number_warnings(address, model)
+
+
+def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:
+    lengths = {name: getattr(model.split, name, None) for name in ("train", "validate", "test")}
+    for name, length in {**lengths, "half_life": model.half_life}.items():
+        if type(length) is int and is_round_in_another_unit(length):
+            yield (
+                f"{address}: {name} is only {duration(length)}, because a bare number such as "
+                f"{length} means microseconds. {how_to_write(length)}"
+            )

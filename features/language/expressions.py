@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 
 import numpy as np
 
+from tondo.features.checks import check_pandas_timedelta
 from tondo.features.dtypes import DType, dtype_of
 from tondo.features.durations import (
     DurationPower,
@@ -383,6 +384,7 @@ def lit(value: Any) -> Lit:
     """A constant of the feature language. Raises DefinitionError for unsupported values."""
     if isinstance(value, DurationPower):
         return DurationLit(float(value), "float", unit=0)
+    check_pandas_timedelta(value)
     value = as_duration(value)
     if isinstance(value, np.generic) and not isinstance(value, np.datetime64):
         value = value.item()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from pathlib import Path
 
 import pyarrow as pa
@@ -116,3 +117,42 @@ def test_numbers_beyond_their_range_get_a_warning(
     add(shop, "rule.yaml", resource("Rule", f"{{given: shop.fraud, {fields}}}"))
     warnings = python_api.open().plan(shop)["warnings"]
     assert [warning in each for each in warnings] == ([True] if warning else [])
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields", "warning"),
+    [
+        ("Monitor", "freshness: 300000", "freshness is 300ms, because a bare number"),
+        ("Monitor", "window: 0, every: 0", "window is 0"),
+        ("Deployment", "model: x, deadline: 5000", "Add the unit: 5ms, 5000ms or 5000s."),
+        ("Deployment", "model: x, rollout: {steps: [0.05, 1]}", "the last one is only 1%"),
+    ],
+)
+def test_numbers_that_may_be_in_another_unit(
+    shop: Path, kind: str, fields: str, warning: str
+) -> None:
+    """Each gets one warning."""
+    add(shop, "x.yaml", resource(kind, f"{{family: shop.fraud, {fields}}}"))
+    assert [warning in each for each in load_paths([shop])[2]] == [True]
+
+
+def test_a_half_life_in_milliseconds_gets_a_warning(shop: Path) -> None:
+    """The hint has the duration that was meant."""
+    model = SLOW.format("spine=Spine('lake.t', label='y', time='at'), half_life=180 * 86_400_000")
+    add(shop, "models/slow/model.py", f"{MODEL.splitlines()[0]}\nMODEL = {model}")
+    assert ["Write days(180)" in each for each in load_paths([shop])[2]] == [True]
+
+
+def test_applying_one_file_names_what_it_no_longer_defines(shop: Path) -> None:
+    """Also from another copy of the project; applying the folder then deletes it."""
+    store, monitor = python_api.open(), resource("Monitor", "{family: shop.fraud}")
+    add(shop, "x.yaml", f"{monitor}\n---\n{MONITOR.replace('family: f', 'family: shop.fraud')}")
+    store.apply(shop)
+    assert store.plan(shop / "x.yaml")["warnings"] == []
+    (shop / "x.yaml").write_text(monitor)
+    copy = shutil.copytree(shop, shop.with_name("copy"))
+    for method, folder in ((store.plan, copy), (store.apply, shop)):
+        [warning] = method(folder / "x.yaml")["warnings"]
+        assert "no longer defines Monitor/extra" in warning
+    store.apply(shop)
+    assert store.plan(shop / "x.yaml")["warnings"] == []

@@ -89,6 +89,7 @@ def test_documents_are_separate_resources() -> None:
         (HEAD.format(kind="Project", spec="{tier: 5}"), "spec.tier"),
         (HEAD.format(kind="Project", spec="{slo: {p99: 1}}"), "spec.slo.p99"),
         (HEAD.format(kind="Project", spec="{retention: 2y}"), "'2y' is not a duration"),
+        (HEAD.format(kind="Project", spec="{keep_predictions: 12m}"), "12min is less than a day"),
         (HEAD.format(kind="Deployment", spec="{}"), "spec.family: it is missing"),
         (HEAD.format(kind="Deployment", spec="{family: f, version: 0}"), "neither a version"),
         (HEAD.format(kind="Deployment", spec="{family: f, version: -1}"), "neither a version"),

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
+import pandas as pd
 import pytest
 
 import tondo.features as f
@@ -78,3 +79,26 @@ def test_other_factors_and_names_are_not_units() -> None:
     lengths = [col("w_s") < LATE * 2, LATE / 3600 * 1000, col("w_ms") / 60 / 1000]
     for expr in (*lengths, col("wait_us") > 300, col("w_s") + col("n_30_days")):
         assert not warnings(expr)
+
+
+@pytest.mark.parametrize("name", ["termDays", "days", "days_to_ship", "waitMs", "delay_min", "sla"])
+def test_seconds_never_meet_a_column_of_another_or_unknown_unit_silently(name: str) -> None:
+    """Whatever its name, until its unit is written or confirmed."""
+    source = replace(SOURCE, schema=SCHEMA | {name: int})
+
+    def is_reported(operand: Any) -> bool:
+        return bool(unit_warnings([], resources(view(source, x=f.last(LATE - operand)))))
+
+    assert all(map(is_reported, [col(name), col(name).fill_null(0), abs(col(name).cast(float))]))
+    assert not is_reported(col(name) * 1)
+    assert not is_reported(col(name) * (f.milliseconds if name == "waitMs" else f.days)(1))
+
+
+@pytest.mark.parametrize("days", [1, 7, 30, 90, 200, 365])
+def test_a_duration_that_pandas_read_as_nanoseconds_is_refused(days: int) -> None:
+    """As a constant and as a window; the timedelta that was meant is accepted."""
+    for use in (LATE.__lt__, f.count().over):
+        use(pd.Timedelta(days=days).as_unit("ns"))
+        with pytest.raises(f.DefinitionError, match=rf"Write days\({days}\) without pandas"):
+            use(pd.Timedelta(f.days(days)))
+    assert f.days(days).total_seconds() == pd.Timedelta(days=days).total_seconds()

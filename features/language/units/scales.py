@@ -34,6 +34,11 @@ _SHARED_UNIT = _COMPARISONS | {"add", "sub", "mod", "clip", "fill_null", "if"}
 _PRODUCTS = ("mul", "div", "floordiv")
 _SAME_UNIT = ("abs", "neg", "floor", "ceil", "first", "last", "min", "max", "mean", "sum", "stddev")
 _LONGEST_S = 3_660 * 86_400
+_UNKNOWN_UNIT_HINTS = {
+    Scale(1): "* 1_000_000 after it if it is in seconds",
+    Scale(SECOND, base=SECOND): "its unit after it, as in * days(1)",
+}
+"""The units that Tondo chose, not the user, so that a plain column may well have another."""
 _TIME = Scale(math.nan)
 """Stands for a time, which has no unit until it is cast or subtracted."""
 
@@ -155,15 +160,19 @@ class ScaleCheck:
                 f"combines {_describe(scale)} with {number:,}, which looks like "
                 f"{_unit_name(unit)}. If so, write {number:_} {_factor(unit / scale.unit)}."
             )
-        elif (
-            scale == Scale(1)
-            and isinstance(operand, Col | Ref)
-            and self._quantity_of(operand).kind is Kind.UNKNOWN
-        ):
+        elif scale in _UNKNOWN_UNIT_HINTS and (name := self._name_without_unit(operand)):
             self.warnings.append(
-                f"combines microseconds with {operand.name!r}, whose unit is not known. Write "
-                "* 1_000_000 after it if it is in seconds, or * 1 to confirm microseconds."
+                f"combines {_describe(scale)} with {name!r}, whose unit is not known. Write "
+                f"{_UNKNOWN_UNIT_HINTS[scale]}, or * 1 to confirm {_describe(scale)}."
             )
+
+    def _name_without_unit(self, expr: Expr) -> str | None:
+        """The column or feature that an operand passes on unconverted, if its unit is unknown."""
+        while isinstance(expr, Call) and expr.op in (*_SAME_UNIT, "cast", "clip", "fill_null"):
+            expr = expr.args[0]
+        if isinstance(expr, Col | Ref) and self._quantity_of(expr).kind is Kind.UNKNOWN:
+            return expr.name
+        return None
 
 
 def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
@@ -197,8 +206,9 @@ def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
 
 
 def _scale_of_name(column: str) -> Scale | None:
-    stem, _, suffix = column.lower().rpartition("_")
-    if not stem or _NOT_A_LENGTH.search(column.lower()):
+    snake_case = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", column).lower()
+    stem, _, suffix = snake_case.rpartition("_")
+    if not stem or _NOT_A_LENGTH.search(snake_case):
         return None
     units = (unit for unit, suffixes in _UNITS.items() if suffix in suffixes)
     return next((Scale(unit, base=unit, column=column) for unit in units), None)
