@@ -246,7 +246,9 @@ def check_segments(
     ready = [(s, n) for s, n in pairs if _enough(windows.get(s, {}).get(n), policy)]
     # The checks of all features and segments share alpha, so it holds for the report (Bonferroni).
     references = [baselines[segment][name] for segment, name in ready]
-    checks = sum(2 + (each.limits is not None) + each.has_texts for each in references)
+    checks = sum(
+        2 + (each.limits is not None) + each.has_texts + bool(each.codes) for each in references
+    )
     alpha = policy.alpha / max(1, checks)
     features = [
         _compare((name, segment), baselines[segment][name], windows[segment][name], alpha, policy)

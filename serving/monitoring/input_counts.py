@@ -51,8 +51,8 @@ class WatchedColumns:
     ``edges`` has the inner edges of the bins of each, in the order of the rows of the counts.
     Its limits, if it has any, are a first and a last edge; ``counted_histogram`` reads such counts.
     ``places`` are the columns of the inputs in the model's matrix, and ``parts`` the names of the
-    scores. ``texts`` are the rows in which unknown texts count as beyond the last edge, as do
-    numbers that are not among the ``codes`` of their row.
+    scores. ``texts`` are the rows in which unknown texts count as beyond the last edge. A row with
+    ``codes`` has one more bin after an infinite edge, for other numbers within its limits.
     """
 
     edges: Mapping[str, Matrix]
@@ -84,9 +84,6 @@ class WatchedColumns:
             values[row] = series[part]
         for row in self.texts:
             values[row, is_unknown(values[row])] = np.inf
-        edges_by_row = [*self.edges.values()] if self.codes else []
-        for row, codes in self.codes:
-            values[row, is_new_code(values[row], codes, edges_by_row[row][0])] = np.inf
         width = len(self._steps) + 2
         bins = np.where(np.isnan(values), width - 1, 0)
         for columns, edges in self._steps:
@@ -94,6 +91,11 @@ class WatchedColumns:
                 bins += values > edges[:, None]
             else:
                 bins[columns] += values[columns] > edges[:, None]
+        edges_by_row = [*self.edges.values()] if self.codes else []
+        for row, codes in self.codes:
+            edges = edges_by_row[row]
+            is_new = is_new_code(values[row], codes, edges[0]) & (values[row] <= edges[-2])
+            bins[row, is_new] = len(edges)
         bins += np.arange(0, len(values) * width, width)[:, None]
         return np.bincount(bins.ravel(), minlength=len(values) * width).reshape(-1, width)
 
@@ -128,10 +130,16 @@ def counted_histogram(reference: Histogram, counted: Sequence[int]) -> Histogram
     if reference.limits is None:
         return replace(reference, counts=tuple(counted[:bins]), missing=missing)
     below, *counts, above = counted[: bins + 2]
+    new_codes = sum(counted[bins + 2 : -1])
     counts[0] += below
-    counts[-1] += above
+    counts[-1] += above + new_codes
     return replace(
-        reference, counts=tuple(counts), missing=missing, outside=below + above, commonest=None
+        reference,
+        counts=tuple(counts),
+        missing=missing,
+        outside=below + above + new_codes,
+        commonest=None,
+        beyond=below + above if reference.codes else None,
     )
 
 
@@ -168,7 +176,8 @@ def _narrowed(known: Mapping[str, Bins]) -> dict[str, Matrix]:
             # Rounded up, the lower limit could exclude the smallest value.
             limits[:1] = np.nextafter(limits[:1], np.float32(-np.inf))
         if np.isfinite(narrow).all() and _is_fine(wide, narrow) and _shows_range(limits):
-            narrowed[name] = np.concatenate([limits[:1], narrow, limits[1:]])
+            for_codes = np.array([np.inf] if bins.codes else [], np.float32)
+            narrowed[name] = np.concatenate([limits[:1], narrow, limits[1:], for_codes])
     return narrowed
 
 

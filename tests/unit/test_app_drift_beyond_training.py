@@ -261,6 +261,7 @@ def test_replicas_count_new_codes() -> None:
     counted = counted_histogram(reference, counts[0].tolist())
     assert (counted.outside, counted.missing) == (5, 1)
     assert counted == reference.count(window)
+    assert counted.beyond == 2
 
 
 def test_a_count_that_changes_daily_has_no_codes() -> None:

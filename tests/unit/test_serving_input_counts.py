@@ -14,6 +14,7 @@ import pytest
 from tondo.app.control.input_ledger import InputLedger
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.language.expressions import Col, lit
+from tondo.serving.monitoring.drift import check
 from tondo.serving.monitoring.input_counts import (
     InputCounts,
     WatchedColumns,
@@ -22,7 +23,7 @@ from tondo.serving.monitoring.input_counts import (
     watched_columns,
 )
 from tondo.training.package.answer import PROBABILITY, Answer
-from tondo.training.package.baseline import Baseline, Bins, bins_of, category_bins
+from tondo.training.package.baseline import Baseline, Bins, bins_of, category_bins, with_codes
 from tondo.training.package.columns import MatrixColumn
 
 RANDOM = np.random.default_rng(5)
@@ -251,3 +252,19 @@ def test_it_does_not_grow_for_ever(ledger: InputLedger) -> None:
         ledger.add([_one(1)], NOW + day * DAY)
     now = NOW + 119 * DAY
     assert _rows(ledger, NOW, now + 1, now) == 3 * 90
+
+
+@pytest.mark.parametrize("extreme", [None, -9999.0, 999_999.0, np.inf])
+def test_rare_integers_do_not_hide_extremes(extreme: float | None) -> None:
+    """The counts give the same report as the rows themselves."""
+    random = np.random.default_rng(0)
+    training, window = (random.lognormal(2.5, 1.2, n).round() for n in (3_000, 20_000))
+    if extreme:
+        window[:500] = extreme
+    bins = with_codes(bins_of(training), training)
+    watched = watched_columns([MatrixColumn("a", Col("a"))], Baseline({"a": bins}, {}), PROBABILITY)
+    counts = watched.counts(window[:, None].astype(np.float32), np.zeros(len(window)))
+    reference = histogram_in(bins)
+    report = check({"a": reference}, {"a": counted_histogram(reference, counts[0].tolist())})
+    assert report == check({"a": reference}, {"a": reference.count(window)})
+    assert bool(report.drifted) == bool(extreme)
