@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import micros
-from tondo.features.offline.splits import EntitySplit, rows_of
+from tondo.features.offline.splits import EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet, load_training_set
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
@@ -56,7 +56,7 @@ class LearnedRows:
             # Rows before its first one count too: it has learned from what followed them.
             return _times(rows, time) < self.until, not self.is_imported
         if recorded is not None and (shared := _in_training_set(recorded, model, rows)) is not None:
-            return shared, True
+            return shared
         return np.ones(rows.num_rows, np.bool_), False
 
 
@@ -83,23 +83,44 @@ def moved_end(model: CanvasModel, dataset: Dataset) -> dict[str, int]:
     return {LEARNED_UNTIL: end} if end > declared else {}
 
 
-def _in_training_set(recorded: TrainingSet, model: CanvasModel, rows: pa.Table) -> Mask | None:
-    """Which rows are among the training or validation rows of a set; None if that is unknown."""
+def _in_training_set(
+    recorded: TrainingSet, model: CanvasModel, rows: pa.Table
+) -> tuple[Mask, bool] | None:
+    """Which rows a set has for training or validation, and whether that is certain.
+
+    None if they cannot be recognized.
+    """
     try:
         spine = pq.read_table(recorded.spine)
         splits = [recorded.splits[name] for name in ("train", "validate")]
     except (OSError, KeyError, pa.ArrowInvalid):
         return None
-    shared = identity_columns(spine, rows)
+    shared, time = identity_columns(spine, rows), recorded.time_column
+    if not shared:
+        return None
+    is_used = np.logical_or(*(is_in_split(spine, time, split) for split in splits))
+    learned = spine.filter(is_used)
+    by = splits[0].columns if isinstance(splits[0], EntitySplit) else ()
+    if by and set(by) <= set(shared):
+        # Other columns may have been corrected since, which does not make a row new.
+        is_learned = _is_among(rows, learned, [name for name in shared if name in (*by, time)])
+        is_certain = True
+    else:
+        # Without the columns of its split, rows that it was only tested on may look the same.
+        is_learned = _is_among(rows, learned, shared)
+        is_certain = not (is_learned & _is_among(rows, spine.filter(~is_used), shared)).any()
     # A split by entity tests on unseen entities, so they must be new to the champion as well.
     entity = model.split.columns
-    is_by_entity = isinstance(splits[0], EntitySplit) and entity and set(entity) <= set(shared)
-    columns = entity if is_by_entity else shared
-    if not columns:
-        return None
-    learned = pa.concat_tables(rows_of(spine, recorded.time_column, split) for split in splits)
-    is_learned = pc.is_in(identities(rows, columns), identities(learned, columns))
-    return np.asarray(is_learned, np.bool_)
+    if by and entity and set(entity) <= set(rows.column_names):
+        is_learned = _is_among(rows, rows.filter(is_learned), entity)
+        if set(entity) <= set(shared):
+            return is_learned | _is_among(rows, learned, entity), True
+    return is_learned, is_certain
+
+
+def _is_among(rows: pa.Table, others: pa.Table, columns: Sequence[str]) -> Mask:
+    """Which rows have the same values in these columns as one of the others."""
+    return np.asarray(pc.is_in(identities(rows, columns), identities(others, columns)), np.bool_)
 
 
 def identity_columns(spine: pa.Table, rows: pa.Table) -> list[str]:
