@@ -77,6 +77,13 @@ def message_of(error: Exception, request_id: str = "") -> tuple[str, str]:
     if isinstance(error, TondoError):
         return error.what, error.hint
     option = f" --request {shlex.quote(request_id)}" if request_id else ""
+    if "unknown categor" in str(error).partition("\n")[0].lower():
+        # The encoder's own message has the value, which may be a feature the caller may not read.
+        return (
+            "the model failed for a category that it was not fitted on",
+            "Fit its encoder with handle_unknown='ignore', or 'use_encoded_value' for an "
+            f"OrdinalEncoder. To see the category, run: tondo logs{option}",
+        )
     return "the request failed with an internal error", f"Run: tondo logs{option}"
 
 

@@ -21,7 +21,13 @@ from sklearn.linear_model import Ridge
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import OneHotEncoder
 
-from tests.unit.test_training_generated_models import in_a_batch, prepared, table_of
+from tests.unit.test_training_generated_models import (
+    imported,
+    in_a_batch,
+    over_http,
+    prepared,
+    table_of,
+)
 from tests.unit.test_training_import_cases import OWN, case_of, refusal, served
 from tests.unit.test_training_output_names import LEVELS, graph
 from tondo.app.models.user_errors import user_errors
@@ -59,7 +65,7 @@ def save_function(folder: Path, predict: Any, example: Any) -> Any:
         def predict(self, context, model_input, params=None):  # type: ignore[no-untyped-def]
             return predict(model_input)
 
-    signature = mlflow.models.infer_signature(example)
+    signature = None if example is None else mlflow.models.infer_signature(example)
     mlflow.pyfunc.save_model(
         folder / "saved", python_model=Model(), signature=signature, pip_requirements=[]
     )
@@ -89,6 +95,13 @@ def test_mlflow_errors_do_not_blame_the_project(tmp_path: Path, dtype: type, wor
     assert "saved.py" not in error.value.what
 
 
+def test_a_failure_without_a_signature_asks_for_one(tmp_path: Path) -> None:
+    """Like CatBoost, the model looks for the names that it was fitted on."""
+    save_function(tmp_path, lambda rows: rows["price"], None)
+    with pytest.raises(BadInput, match=r"no signature.*form__price.*\nHint: .*infer_signature"):
+        mlflow_answers(tmp_path)
+
+
 SAVE_WITH_CODE = """
 import mlflow.sklearn, pandas as pd, estimator
 from sklearn import linear_model, pipeline, preprocessing
@@ -115,6 +128,15 @@ def test_an_unseen_category_is_an_error_with_a_hint(tmp_path: Path) -> None:
     case = case_of(model, tmp_path / "m.joblib", ["town"], "value")
     with pytest.raises(TondoError, match=r"Oz.*\nHint: .*handle_unknown='ignore'"):
         served(case, pd.DataFrame({"town": ["Oz"]}))
+
+
+def test_a_request_with_an_unseen_category_gets_the_reason(tmp_path: Path) -> None:
+    """But not the value, which could be a stored feature."""
+    model = make_pipeline(OneHotEncoder(), Ridge()).fit(OWN[["town"]], OWN.price)
+    package = imported(case_of(model, tmp_path / "m.joblib", ["town"], "value"), tmp_path)
+    with pytest.raises(AssertionError, match="a category that it was not fitted on") as response:
+        over_http(package, [{"town": "Atlantis"}])
+    assert "Atlantis" not in str(response.value)
 
 
 def read_result(result: Any) -> Any:

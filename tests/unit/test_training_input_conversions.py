@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import onnx
 import onnxruntime
 import pandas as pd
 import pytest
@@ -30,7 +31,12 @@ from tondo.training.package.file_columns import match_columns
 
 def identity(folder: Path, name: str, dtype: str, *fields: str) -> Case:
     """An ONNX model that returns its only input, for a family with these fields."""
-    return case_of(weighted_sum({name: dtype}), folder / "m.onnx", list(fields or [name]), "value")
+    model = onnx.load_model_from_string(weighted_sum({name: dtype}))
+    if dtype == "int64":  # minus an integer, so that every digit matters
+        model.graph.initializer.append(onnx.numpy_helper.from_array(np.array(2**24), "offset"))
+        model.graph.node[0].input[0] = "difference"
+        model.graph.node.insert(0, onnx.helper.make_node("Sub", [name, "offset"], ["difference"]))
+    return case_of(model.SerializeToString(), folder / "m.onnx", list(fields or [name]), "value")
 
 
 @pytest.mark.parametrize(
@@ -43,14 +49,26 @@ def identity(folder: Path, name: str, dtype: str, *fields: str) -> Case:
     ],
 )
 def test_a_single_input_is_matched_by_name(tmp_path: Path, name: str, fields: str) -> None:
-    """Only a generic name is matched by position."""
+    """A generic name is matched by position."""
     case = identity(tmp_path, name, "float32", *fields.split())
     assert served(case, pd.DataFrame({"price": [0.5], "items": [7]}))[1] == [7]
 
 
-def test_a_single_input_of_another_name_is_refused(tmp_path: Path) -> None:
-    """Although the family has only one column."""
-    assert "the family lacks amount" in refusal(identity(tmp_path, "amount", "float32", "price"))
+def test_a_single_input_of_another_name_needs_a_single_column(tmp_path: Path) -> None:
+    """With more, nothing says which one it reads."""
+    case = identity(tmp_path, "cost", "float32", "price")
+    assert served(case, pd.DataFrame({"price": [0.5]}))[1] == [0.5]
+    assert "columns=" in refusal(identity(tmp_path, "cost", "float32", "price", "items"))
+
+
+@pytest.mark.parametrize("dtype", ["int32", "int64", "uint32", "uint64"])
+def test_integers_that_the_model_rounds_itself_are_accepted(tmp_path: Path, dtype: str) -> None:
+    """Up to the largest of the type, which must not overflow."""
+    case = case_of(weighted_sum({"stamp": dtype}), tmp_path / "m.onnx", ["stamp"], "value")
+    values = [np.iinfo(dtype).min, 2**24 + 1, 1_700_000_001, min(np.iinfo(dtype).max, 2**63 - 1)]
+    feed = {"stamp": np.array(values, dtype)[:, None]}
+    (expected,) = onnxruntime.InferenceSession(case.file).run(None, feed)
+    assert served(case, pd.DataFrame({"stamp": values}))[1] == pytest.approx(expected.ravel())
 
 
 def test_a_sanitized_name_of_two_columns_is_refused() -> None:

@@ -30,18 +30,21 @@ _TOO_LARGE = {
 class Conversion:
     """How the values of ``source`` reach a model: in a matrix of ``via``, and then as ``dtype``.
 
-    Both are names of NumPy types. The only change allowed is rounding to a float type.
+    Both are names of NumPy types. The only change allowed is rounding to a float type. An integer
+    may be rounded only with ``allows_rounding``, for models that make a float of it anyway.
     """
 
     source: Expr
     dtype: str = "float64"
     via: str = "float64"
     allows_missing: bool = True
+    allows_rounding: bool = False
 
     def check(self, name: str, values: Iterable[Any], error: type[FeatureError] = BadInput) -> None:
         """Raises ``error`` for the first value, or item of a list, that would become another."""
         is_whole, low, high = _range(self.dtype)
-        largest, exact = _range(self.via)[2], _EXACT[self.via]
+        largest = _range(self.via)[2]
+        exact = math.inf if self.allows_rounding else _EXACT[self.via]
         for value in values:
             if isinstance(value, list | tuple):
                 self.check(name, value, error)

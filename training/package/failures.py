@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from tondo.features.errors import DamagedData, TondoError, Unfinished, is_transient
+from collections.abc import Iterable
+
+from tondo.features.errors import BadInput, DamagedData, TondoError, Unfinished, is_transient
 from tondo.training.package.child import BUSY_HINT
+from tondo.training.package.file_columns import listed
 from tondo.training.package.reasons import reason
 
 ENCODER_HINT = (
@@ -21,3 +24,13 @@ def prediction_failure(model: str, error: Exception) -> TondoError:
     if is_transient(error):
         return Unfinished(what, BUSY_HINT)
     return DamagedData(what, ENCODER_HINT if "unknown categor" in what.lower() else _HINT)
+
+
+def missing_signature(columns: Iterable[str], error: Exception) -> BadInput:
+    """The error to report if an MLflow model without a signature fails for these columns."""
+    return BadInput(
+        f"the model has no signature, so it got the family's numeric columns ({listed(columns)}), "
+        f"and failed: {reason(error)}",
+        "Log it with signature=mlflow.models.infer_signature(X), where X is the data frame that "
+        "it was fitted on.",
+    )

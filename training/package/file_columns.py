@@ -34,17 +34,22 @@ def has_names(names: Sequence[str], columns: Sequence[MatrixColumn]) -> bool:
     return not are_positions(names) or bool(names and {*names} <= _spellings(columns).keys())
 
 
+def is_generic(tensor: str) -> bool:
+    """Whether a tensor has no name, or one like ``X`` that does not identify a column."""
+    return bool(_GENERIC.fullmatch(tensor))
+
+
 def tensor_columns(name: str, width: int, columns: Sequence[MatrixColumn]) -> list[str]:
     """The columns that a model's only input tensor names; empty if it reads them by position.
 
     ``width`` is its number of columns, 0 if it does not say.
     """
-    column, is_generic = _spellings(columns).get(name), _GENERIC.fullmatch(name)
+    column = _spellings(columns).get(name)
     if column is None:
-        return [name] if width == 1 and not is_generic else []
+        return []
     if column.length is not None:
         return [f"{name}[{item}]" for item in range(width or 1)]
-    return [name] if width == 1 or not (width or is_generic) else []
+    return [name] if width == 1 or not (width or is_generic(name)) else []
 
 
 def match_columns(

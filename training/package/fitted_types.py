@@ -69,13 +69,14 @@ def as_type(
     *,
     via: str = "float64",
     allows_missing: bool = True,
+    allows_rounding: bool = False,
 ) -> MatrixColumn:
     """The column for a model that reads numbers of a NumPy type; see ``Conversion``.
 
     Raises BadInput if that would change one of the family's values.
     """
     source = column.conversion.source if column.conversion else column.expr
-    conversion = Conversion(source, dtype, via, allows_missing)
+    conversion = Conversion(source, dtype, via, allows_missing, allows_rounding)
     column = replace(as_numbers(column, rows), conversion=conversion)
     check_table(rows.plan, [column], rows.table)
     return column

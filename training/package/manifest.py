@@ -93,6 +93,8 @@ def column_data(column: MatrixColumn) -> list[Any]:
 
 def _conversion_data(conversion: Conversion) -> dict[str, Any]:
     data = {field.name: getattr(conversion, field.name) for field in fields(conversion)}
+    if not conversion.allows_rounding:  # keeps the digests of packages without this field
+        del data["allows_rounding"]
     return data | {"source": to_data(conversion.source)}
 
 

@@ -24,16 +24,36 @@ UNSEEN = "tondo: any other text"
 _TEXT_LISTS = ("cats_strings", "keys_strings")
 _READS_WORDS = ("RegexFullMatch", "StringNormalizer", "StringSplit", "TfIdfVectorizer", "Tokenizer")
 _FLOATS = (TensorProto.FLOAT, TensorProto.DOUBLE, TensorProto.FLOAT16)
+_WIDE_INTEGERS = (TensorProto.INT32, TensorProto.INT64, TensorProto.UINT32, TensorProto.UINT64)
+_COPIES = (
+    "ArrayFeatureExtractor",
+    "Flatten",
+    "Gather",
+    "Identity",
+    "Reshape",
+    "Slice",
+    "Split",
+    "Squeeze",
+    "Transpose",
+    "Unsqueeze",
+)
+"""Operators that pass on values of their first input unchanged."""
+_READS_FLOAT32 = ("LinearClassifier", "Scaler", "SVMClassifier", "TreeEnsembleClassifier")
+"""Operators that accept integers, and convert them to float32 first."""
 PICKLE_HINT = "Import the scikit-learn pipeline itself, saved with joblib."
 
 
 @dataclass(frozen=True, slots=True)
 class InputColumn:
-    """One column of a model's inputs. ``texts`` are those that it knows, None for numbers."""
+    """One column of a model's inputs. ``texts`` are those that it knows, None for numbers.
+
+    ``read_as`` is the float type to which it converts 32- or 64-bit integers before any other use.
+    """
 
     name: str
     element_type: int
     texts: tuple[str, ...] | None = None
+    read_as: str = ""
 
     @property
     def is_whole(self) -> bool:
@@ -90,8 +110,14 @@ def input_columns(content: bytes, width: int = 0) -> list[InputColumn]:
     inputs = graph_inputs(graph)
     names = {entry.name: _names(entry, width if len(inputs) == 1 else 1) for entry in inputs}
     texts = _known_texts(graph, {e.name: names[e.name] for e in inputs if _is_text(e)})
+    floats = {e.name: _read_as(graph, e.name) for e in inputs if _type(e) in _WIDE_INTEGERS}
     return [
-        InputColumn(name, _type(entry), tuple(sorted(texts[name])) if _is_text(entry) else None)
+        InputColumn(
+            name,
+            _type(entry),
+            tuple(sorted(texts[name])) if _is_text(entry) else None,
+            floats.get(entry.name, ""),
+        )
         for entry in inputs
         for name in names[entry.name]
     ]
@@ -121,7 +147,7 @@ def with_one_input(
     graph, inputs = model.graph, graph_inputs(model.graph)
     if len(inputs) == 1 and columns[0].is_float32 and len(_sizes(inputs[0])) != 1:
         return content
-    builder, remaining = _Builder(graph), list(enumerate(columns))
+    builder, remaining = _Builder(graph, is_exact), list(enumerate(columns))
     for entry in inputs:
         count = len(_names(entry, len(columns) if len(inputs) == 1 else 1))
         builder.feed(entry, remaining[:count], missing or {})
@@ -149,9 +175,10 @@ def require_opset(model: Any) -> None:
 class _Builder:
     """Makes the nodes that compute a graph's inputs from the matrix."""
 
-    def __init__(self, graph: Any) -> None:
+    def __init__(self, graph: Any, is_exact: bool) -> None:
         self.nodes: list[Any] = []
         self._graph = graph
+        self._dtype = np.dtype(np.float64 if is_exact else np.float32)
 
     def feed(
         self, entry: Any, columns: Sequence[tuple[int, InputColumn]], missing: Mapping[str, str]
@@ -160,6 +187,8 @@ class _Builder:
         is_flat = len(_sizes(entry)) == 1
         if not _is_text(entry):
             values = self._gather([index for index, _ in columns], is_flat)
+            if columns[0][1].read_as:
+                values = self._capped(values, np.iinfo(columns[0][1].dtype).max)
             self.nodes.append(helper.make_node("Cast", [values], [entry.name], to=_type(entry)))
             return
         texts = []
@@ -171,6 +200,12 @@ class _Builder:
             code = self._node("Cast", code, to=TensorProto.INT64)
             texts.append(self._node("Gather", self._constant(np.array(table, object)), code))
         self.nodes.append(helper.make_node("Concat", texts, [entry.name], axis=0 if is_flat else 1))
+
+    def _capped(self, values: str, largest: int) -> str:
+        """Keeps the largest integers of a type from overflowing after they were rounded up."""
+        overflow, zero = np.array([largest + 1.0, 0.0], self._dtype)
+        limit = self._constant(np.array(np.nextafter(overflow, zero)))
+        return self._node("Where", self._node("Greater", values, limit), limit, values)
 
     def _gather(self, indexes: Sequence[int], is_flat: bool) -> str:
         chosen = np.array(indexes[0] if is_flat else indexes, np.int64)
@@ -185,6 +220,23 @@ class _Builder:
         name = f"{_MATRIX}_value_{len(self.nodes)}"
         self.nodes.append(helper.make_node(operator, list(inputs), [name], **attributes))
         return name
+
+
+def _read_as(graph: Any, name: str) -> str:
+    """The widest float type to which an integer input is converted; "" if it has another use."""
+    copies, dtype = {name}, "float32"
+    for node in graph.node:
+        if copies.isdisjoint(node.input) or node.op_type in ("Shape", *_READS_FLOAT32):
+            continue
+        target = next((each.i for each in node.attribute if each.name == "to"), None)
+        is_copy = node.op_type in _COPIES and copies.isdisjoint(node.input[1:])
+        if is_copy or node.op_type == "Concat":
+            copies.update(node.output)
+        elif node.op_type != "Cast" or target not in _FLOATS:
+            return ""
+        elif target == TensorProto.DOUBLE:
+            dtype = "float64"
+    return dtype if copies.isdisjoint(each.name for each in graph.output) else ""
 
 
 def _known_texts(graph: Any, inputs: Mapping[str, Sequence[str]]) -> dict[str, set[str]]:

@@ -9,6 +9,7 @@ _NOISE = re.compile(
     r"|\[ONNXRuntimeError\] : \d+ : \w+ : "
     r"|/\S+:\d+ .*?\) (?=[A-Z])"  # ONNX Runtime: source line and function
     r"| at /\S+\.(?:cpp|hpp|h), line \d+ ?\.?"  # LightGBM: source line
+    r"|catboost/\S+:\d+: "  # CatBoost: source line
 )
 _REPLACEMENTS = {"map::at": "a part of it is missing"}
 

@@ -30,9 +30,10 @@ from tondo.training.package.columns import (
     input_names,
     matrix_of_columns,
 )
-from tondo.training.package.file_columns import listed
+from tondo.training.package.file_columns import has_names, listed, tensor_columns
 from tondo.training.package.fitted_types import FamilyRows, as_categories, as_numbers, as_type
-from tondo.training.package.intake import KINDS, Expected, GivenModel, take_in
+from tondo.training.package.input_remarks import position_remark, unknown_categories_remark
+from tondo.training.package.intake import KINDS, Expected, GivenModel, named, take_in
 from tondo.training.package.mlflow import Logged
 from tondo.training.package.output_matching import (
     OutputOptions,
@@ -98,6 +99,7 @@ def file_model(
     kind, answer, rows = KINDS[file.suffix.lower()], dataset.answer, family_rows(dataset)
     reading = _READERS[kind](file, dataset, rows)
     columns = reading.columns
+    order = "" if options.logged.columns else _order_remark(file, dataset)
     outputs: Sequence[str] = ()
     if kind == "onnx":
         from tondo.training.package.onnx_models import served_classes, served_outputs
@@ -129,7 +131,11 @@ def file_model(
     if len(outputs) == 1 and match and not (classes or match.is_chosen or answer.names):
         hint = "To serve one minus this output, pass --positive-class 0; to serve it as it is, 1."
         check_positive_output(outputs[0], options.outputs, scores, labels, hint)
-    remarks = [*reading.remarks, confirm_match(match, answer, scores, labels)]
+    remarks = [order, *reading.remarks, confirm_match(match, answer, scores, labels)]
+    if kind in ("lightgbm", "xgboost"):
+        remarks += [
+            unknown_categories_remark(c, c.categories, rows) for c in columns if c.categories
+        ]
     if len(outputs) > 1 and match:
         outputs = [outputs[index] for index in match.indexes]
     if not options.logged.outputs:  # those of a signature are matched afterwards
@@ -150,6 +156,17 @@ def file_model(
         )
     remark = "; ".join(filter(None, remarks))
     return FittedModel(model.content, 0, {}, 0.0, kind, "", columns=columns, remark=remark)
+
+
+def _order_remark(file: Path, dataset: Dataset) -> str:
+    """The ``position_remark`` of a file; "" if its inputs were matched by name."""
+    names, tensor, columns = named(file), "", dataset.columns
+    if not names and KINDS[file.suffix.lower()] == "onnx":
+        from tondo.training.package.onnx_inputs import only_input
+
+        tensor = only_input(file.read_bytes())
+        names = tensor_columns(tensor, len(input_names(columns)), columns)
+    return "" if has_names(names, columns) else position_remark(dataset.plan, columns, tensor)
 
 
 def median_remark(model: str, needed: Collection[str]) -> str:
@@ -309,7 +326,9 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
             continue
         if each.texts is None:
             if column.name not in columns:  # a list fills several inputs
-                columns[column.name] = as_type(column, each.dtype, rows, via="float32")
+                columns[column.name] = as_type(
+                    column, each.dtype, rows, via="float32", allows_rounding=bool(each.read_as)
+                )
             continue
         present = set(rows.distinct(column))
         names = [name for name in _MISSING_TEXTS if name in each.texts and name not in present]
@@ -317,6 +336,8 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
         columns[column.name] = replace(
             converted, categories=(*(converted.categories or ()), each.categories[-1])
         )
+        if len(each.texts) > 1:  # a comparison with one text is a flag, which may well be rare
+            remarks.append(unknown_categories_remark(converted, converted.categories or (), rows))
         if names:
             missing[each.name] = names[0]
             remarks.append(f"a missing {each.name} is read as its category {names[0]!r}")
@@ -329,6 +350,8 @@ def _read_onnx(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
             remarks.append(
                 f"its {dtype} inputs are rounded to about {digits} digits: {listed(names)}"
             )
+    if names := [each.name for each in inputs if each.read_as == "float64"]:
+        remarks.append(f"integers beyond 2**24 are rounded to about seven digits: {listed(names)}")
     return _Reading(tuple(columns.values()), remarks, missing, whole)
 
 

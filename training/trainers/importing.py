@@ -10,6 +10,7 @@ from tondo.training.dataset import Dataset
 from tondo.training.package.mlflow import ARCHIVE
 from tondo.training.package.output_matching import OutputOptions, are_numbered, outputs_remark
 from tondo.training.trainers.estimators.pickled import is_pickle, model_in
+from tondo.training.trainers.estimators.saved import lacks_signature
 from tondo.training.trainers.given import ImportOptions, file_model
 from tondo.training.trainers.named_outputs import (
     signed_order,
@@ -23,7 +24,9 @@ def import_model_file(file: Path, dataset: Dataset, options: ImportOptions) -> F
     """The model of a file. Raises BadInput or DamagedData if it does not fit the family."""
     if file.suffix == ARCHIVE:
         fitted = model_in(file, dataset, options)
-        return with_named_columns(fitted, dataset, options.outputs, options.classes)
+        return with_named_columns(
+            fitted, dataset, options.outputs, options.classes, lacks_signature=lacks_signature(file)
+        )
     load, answer = model_in if is_pickle(file) else file_model, dataset.answer
     names = () if are_numbered(options.logged.outputs) else options.logged.outputs
     is_onnx, has_classes = file.suffix.lower() == ".onnx", answer.kind in ("probability", "classes")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
 from pathlib import Path
@@ -15,6 +15,7 @@ from tondo.training.package.answer import EMBEDDING, Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.child import with_retries
 from tondo.training.package.class_matching import ClassOptions, match_classes
+from tondo.training.package.failures import missing_signature
 from tondo.training.package.file_columns import listed
 from tondo.training.package.output_matching import (
     OutputOptions,
@@ -25,7 +26,7 @@ from tondo.training.package.output_matching import (
     unmatched_outputs,
 )
 from tondo.training.package.own_code.archive import read_about, with_about
-from tondo.training.package.own_code.main import column_named, default_columns
+from tondo.training.package.own_code.main import UNUSABLE, column_named, default_columns
 from tondo.training.package.own_code.process import CodeFailed
 from tondo.training.package.own_code.values import compile_value_table
 from tondo.training.package.runtimes import FILES, open_runtime
@@ -53,16 +54,18 @@ def with_named_columns(
     dataset: Dataset,
     options: OutputOptions,
     import_options: ClassOptions | None = None,
+    *,
+    lacks_signature: bool = False,
 ) -> FittedModel:
     """A model with Python code, set to serve the columns of its result that the family names.
 
     Raises BadInput if the names contradict the family or leave a choice. Only imported models have
-    ``import_options``.
+    ``import_options``. If an MLflow model ``lacks_signature`` and fails, the error says so.
     """
     answer = dataset.answer
     if fitted.framework != "python" or answer.kind == EMBEDDING:
         return fitted
-    names, scores, labels = _sample_result(fitted, dataset)
+    names, scores, labels = _sample_result(fitted, dataset, lacks_signature)
     if not names:
         return fitted
     try:
@@ -91,7 +94,7 @@ def with_named_columns(
 
 
 def _sample_result(
-    fitted: FittedModel, dataset: Dataset
+    fitted: FittedModel, dataset: Dataset, lacks_signature: bool
 ) -> tuple[Sequence[str], Floats | None, Floats]:
     """The names in the result for some rows, its scores if they fit the answer, and the labels."""
     from tondo.training.package.own_code.runtime import OwnCodeRuntime
@@ -109,8 +112,12 @@ def _sample_result(
             return (), None, validate.label[rows]
         with closing(with_retries(lambda: open_runtime("python", file.parent, answer))) as runtime:
             assert isinstance(runtime, OwnCodeRuntime)
-            with suppress(CodeFailed):  # if other columns do not help, packaging reports the error
+            try:
                 scores = runtime.predict(prepare(validate.table.take(rows)))
+            except CodeFailed as error:  # if other columns do not help, packaging reports it
+                has_answered = UNUSABLE in str(error) or "answers with texts" in str(error)
+                if lacks_signature and not has_answered:
+                    raise missing_signature((c.name for c in fitted.columns), error) from None
             return runtime.result_names(), scores, validate.label[rows]
 
 

@@ -16,6 +16,7 @@ from tondo.features.project_folders import import_folders
 from tondo.training.argument_types import check_argument
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES
+from tondo.training.package.own_code.rounding import rounded_in_rows, rounding_remark
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.packed_files import pack
 from tondo.training.trainers.port import FittedModel
@@ -50,6 +51,7 @@ def custom_model(
     that it needs in other versions than the platform has, such as ``scikit-learn==1.5.2``.
     """
     from tondo.training.dataset import Dataset
+    from tondo.training.trainers.given import family_rows
 
     for name, value, annotation in (
         ("kind", kind, type),
@@ -74,7 +76,8 @@ def custom_model(
         "requirements": list(requirements),
         "time_limit": checked_duration("custom_model", "time_limit", time_limit),
     }
-    return replace(packed_code(about, dataset, code, loaded), files=packed)
+    remark = rounding_remark(rounded_in_rows(dataset.inputs, family_rows(dataset)))
+    return replace(packed_code(about, dataset, code, loaded), files=packed, remark=remark)
 
 
 def packed_code(

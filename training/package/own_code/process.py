@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import signal
 import struct
@@ -23,6 +24,7 @@ from tondo.features.errors import Transient
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code import main
 from tondo.training.package.own_code.packages import packages_for
+from tondo.training.package.own_code.rounding import rounded_in_matrix, rounding_remark
 from tondo.training.package.own_code.values import split_kinds
 
 _LOOK_S, _LOOK_AGAIN_S = 0.1, 0.5
@@ -32,6 +34,7 @@ _AT_ONCE = 65_536
 _KEPT = ("CUDA_VISIBLE_DEVICES", "HOME", "LANG", "LD_LIBRARY_PATH", "PATH", "TMPDIR", "TZ")
 """The variables that the code gets. Others have the platform's secrets."""
 _ONE_THREAD = dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS"), "1")
+_log = logging.getLogger("tondo.serving")
 
 
 class CodeFailed(Exception):
@@ -61,6 +64,9 @@ class ModelProcess:
         self._columns: Mapping[str, str] = about["columns"]
         self._memory, self._seconds = about["memory"], about["time_limit"] / SECOND
         self.result_names: list[str] = []
+        # An estimator converts to floats itself, or else has a ``Conversion`` that refuses.
+        self._warns_of_rounding = about["class"] != "estimator:Estimator"
+        self._rounded: set[str] = set()
         packages = packages_for(about["requirements"])
         channel, theirs = socketpair()
         with theirs:
@@ -86,6 +92,8 @@ class ModelProcess:
     def predict(self, matrix: Matrix) -> Floats:
         """The answers for some rows. Raises CodeFailed, or ProcessEnded."""
         numbers, others = split_kinds(matrix, self._columns)
+        if self._warns_of_rounding:
+            self._warn_once(rounded_in_matrix(matrix, numbers, self._columns))
         header = orjson.dumps({"rows": len(matrix), "others": others})
         self._wait_until = time.monotonic() + self._seconds
         self._send(header, numbers.tobytes())
@@ -115,6 +123,11 @@ class ModelProcess:
             os.killpg(self._process.pid, signal.SIGKILL)
         self._process.wait()
         self._channel.close()
+
+    def _warn_once(self, rounded: set[str]) -> None:
+        if names := rounded - self._rounded:
+            self._rounded |= names
+            _log.warning("%s", rounding_remark(sorted(names)))
 
     def _send(self, header: bytes, content: bytes) -> None:
         data = memoryview(main.SIZES.pack(len(header), len(content)) + header + content)

@@ -19,6 +19,7 @@ from tondo.training.package.fitted_types import (
     as_texts,
     as_type,
 )
+from tondo.training.package.input_remarks import unknown_categories_remark
 from tondo.training.package.structure.ubjson import read_ubjson
 from tondo.training.trainers.estimators.readers import Reader, readers_behind_code
 
@@ -51,13 +52,15 @@ def forms_of(
     form: Form | None
     for name, column in by_name.items():
         own = [reader for reader in readers if name in reader.names]
-        if (categories := pandas.get(name, encoded.get(name))) is not None:
-            remarks += _unknown_text_remarks(column, categories, rows)
         if name in pandas:
             column = as_categories(column, pandas[name], rows)
             form = _spelled("category", column, pandas[name]) | _category_options(own, name)
+            remarks.append(unknown_categories_remark(column, form["texts"], rows))
         elif name in encoded:
             column, form = _encoded(column, encoded[name], own, rows)
+            if encoded[name].dtype != np.float32:  # which match only after rounding
+                known = (form or {}).get("texts", encoded[name].tolist())
+                remarks.append(unknown_categories_remark(column, known, rows))
             if len({each is None for each in encoded[name] if _is_missing(each)}) > 1:
                 remarks.append(f"it tells None from NaN in {name}, and gets NaN if that is missing")
         else:
@@ -74,21 +77,7 @@ def forms_of(
         converted.append(column)
         if form:
             forms[name] = form
-    return Forms(tuple(converted), forms, remarks)
-
-
-def _unknown_text_remarks(column: MatrixColumn, categories: Any, rows: FamilyRows) -> Iterator[str]:
-    """A remark if most rows have a text that the model does not know, as after lowercasing."""
-    known = {each for each in categories if isinstance(each, str)}
-    if not known or rows.dtype(column) != "str":
-        return
-    counts = rows.values(column).drop_null().value_counts().to_pylist()
-    unknown = sum(each["counts"] for each in counts if each["values"] not in known)
-    if 2 * unknown > (total := sum(each["counts"] for each in counts)):
-        yield (
-            f"{unknown / total:.0%} of the values of {column.name} are not among its categories, "
-            "so check that they are spelled as in its training data"
-        )
+    return Forms(tuple(converted), forms, [*filter(None, remarks)])
 
 
 def encoder_categories(readers: Sequence[Reader]) -> dict[str, Any]:

@@ -17,6 +17,7 @@ from tondo.training.package.class_matching import confirm_match, match_classes
 from tondo.training.package.columns import MatrixColumn, compile_table
 from tondo.training.package.file_columns import has_names, match_columns
 from tondo.training.package.fitted_types import as_numbers
+from tondo.training.package.input_remarks import position_remark
 from tondo.training.package.intake import KINDS, Expected, GivenModel, tried
 from tondo.training.package.lightgbm_files import check_objective
 from tondo.training.package.mlflow import Logged
@@ -83,9 +84,8 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
         forms = forms_of(readers, dataset.inputs, family_rows(dataset), options.logged.types)
         dataset, remarks = replace(dataset, inputs=forms.columns), [*forms.remarks]
         usage = replace(usage, forms=forms.by_name)
-    if (is_array or not names) and len(dataset.inputs) > 1:
-        order = ", ".join(column.name for column in dataset.inputs)
-        remarks.append(f"no names of its inputs were found, so it gets them in this order: {order}")
+    if (is_array or not names) and not options.logged.columns:
+        remarks.append(position_remark(dataset.plan, dataset.inputs))
     is_native = library in ("lightgbm", "xgboost")
     fitted = model_of(estimator, dataset, usage, native if is_native else None)
     assert fitted.expected is not None

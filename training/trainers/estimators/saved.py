@@ -18,7 +18,9 @@ from tondo.features.errors import BadInput
 from tondo.training.package.columns import MatrixColumn
 from tondo.training.package.file_columns import tensor_columns
 from tondo.training.package.fitted_types import FamilyRows, as_texts, as_type
+from tondo.training.package.input_remarks import position_remark
 from tondo.training.package.own_code import saved as served
+from tondo.training.package.own_code.rounding import rounded_in_rows, rounding_remark
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.packed_files import files_in
 from tondo.training.trainers.given import family_rows
@@ -49,9 +51,10 @@ def saved_model(archive: Path, dataset: Dataset, reading: Reading) -> FittedMode
             whole.extractall(folder)
         about = yaml.safe_load((folder / "MLmodel").read_text())
         if _TEXTS in about["flavors"]:
-            kind, read = "Labels", _text_in(dataset)
+            kind, read, remark = "Labels", _text_in(dataset), ""
         else:
-            kind, read = "Saved", _with_signature(about, dataset, reading)
+            kind = "Saved"
+            read, remark = _with_signature(about, dataset, reading)
         listed = (folder / "requirements.txt").read_text().splitlines()
         limits = {
             "class": f"saved:{kind}",
@@ -62,7 +65,18 @@ def saved_model(archive: Path, dataset: Dataset, reading: Reading) -> FittedMode
             "why": f"only MLflow can load {' and '.join(about['flavors'])}",
         }
         code = {"saved.py": Path(served.__file__)}
-        return packed_code(limits, read, code, files_in(folder))
+        return replace(packed_code(limits, read, code, files_in(folder)), remark=remark)
+
+
+def lacks_signature(archive: Path) -> bool:
+    """Whether the inputs of a model that ``saved_model`` has read had to be guessed."""
+    with ZipFile(archive) as whole:
+        about = yaml.safe_load(whole.read("MLmodel"))
+    return _TEXTS not in about["flavors"] and not _input_specs(about)
+
+
+def _input_specs(about: Mapping[str, Any]) -> list[Any]:
+    return list(json.loads((about.get("signature") or {}).get("inputs") or "[]"))
 
 
 def _text_in(dataset: Dataset) -> Dataset:
@@ -76,22 +90,28 @@ def _text_in(dataset: Dataset) -> Dataset:
     return replace(dataset, inputs=texts)
 
 
-def _with_signature(about: Mapping[str, Any], dataset: Dataset, reading: Reading) -> Dataset:
-    """The dataset with the inputs of a model's signature, converted to its types."""
-    specs = json.loads((about.get("signature") or {}).get("inputs") or "[]")
+def _with_signature(
+    about: Mapping[str, Any], dataset: Dataset, reading: Reading
+) -> tuple[Dataset, str]:
+    """The dataset with the inputs of a model's signature, converted to its types, and a remark."""
+    specs = _input_specs(about)
     names, count = [str(spec["name"]) for spec in specs if "name" in spec], len(specs) or None
     is_one_tensor = len(specs) == 1 and specs[0]["type"] == "tensor"
+    tensor = "".join(names) if is_one_tensor else ""
     if is_one_tensor:
         shape = specs[0]["tensor-spec"]["shape"]
         width = max(shape[-1], 0) if len(shape) > 1 else 1
-        names, count = tensor_columns("".join(names), width, dataset.inputs), width or None
+        names, count = tensor_columns(tensor, width, dataset.inputs), width or None
     dataset, rows = reading(dataset, names, count), family_rows(dataset)
+    remark = "" if names else position_remark(dataset.plan, dataset.inputs, tensor)
     if not specs:
-        return dataset
+        rounding = rounding_remark(rounded_in_rows(dataset.inputs, rows))
+        return dataset, "; ".join(filter(None, (remark, rounding)))
     pairs = zip(
         dataset.inputs, specs * len(dataset.inputs) if is_one_tensor else specs, strict=True
     )
-    return replace(dataset, inputs=tuple(_converted(column, spec, rows) for column, spec in pairs))
+    inputs = tuple(_converted(column, spec, rows) for column, spec in pairs)
+    return replace(dataset, inputs=inputs), remark
 
 
 def _converted(column: MatrixColumn, spec: Mapping[str, Any], rows: FamilyRows) -> MatrixColumn:
