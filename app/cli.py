@@ -51,6 +51,7 @@ from tondo.app.surface import (
     watch,
 )
 from tondo.app.surface.output import note
+from tondo.app.surface.repeated_options import repeated_option_warnings
 from tondo.app.surface.session import new_session
 from tondo.features.boundary import Unexpected, is_from_user_code, summary_of, wrapped
 from tondo.features.errors import is_transient
@@ -163,6 +164,8 @@ def run(arguments: Sequence[str]) -> int:
     logging.getLogger("tondo").setLevel(logging.DEBUG if debug else logging.NOTSET)
     try:
         with new_session(_name_of(command)):
+            for warning in repeated_option_warnings(_tree(), command):
+                note(f"Warning: {warning}")
             answer = _tree()(args=command, prog_name="tondo", standalone_mode=False)
         if answer == INTERRUPTED:
             raise KeyboardInterrupt  # which typer had turned into an exit code

@@ -1,0 +1,25 @@
+"""Finds options that take one value but are given several; the parser keeps only the last."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import typer
+
+
+def repeated_option_warnings(command: Any, arguments: Sequence[str]) -> Iterator[str]:
+    """A warning for each such option in the arguments of a command or command group."""
+    remaining = list(arguments)
+    while remaining and remaining[0] in getattr(command, "commands", {}):
+        command = command.commands[remaining.pop(0)]
+    # Resilient parsing leaves errors to the real run.
+    context = typer.Context(command, resilient_parsing=True)
+    _, _, parameters = command.make_parser(context).parse_args(remaining)
+    for option, count in Counter(parameters).items():
+        if count > 1 and not option.multiple and not (option.is_flag and not option.secondary_opts):
+            name = max(option.opts, key=len)
+            takes_list = "," in (option.metavar or "") or name == "--features"
+            hint = " Separate several values with commas." if takes_list else ""
+            yield f"{name} is given {count} times, and only the last one counts.{hint}"
