@@ -77,8 +77,9 @@ def plan_sync(
 
 def _updated(source: Source, command: str) -> str:
     return (
-        f"The files of {source.name} have changed. Features use the new values from now on, and "
-        f"keep keys that the files lack. A model that learns from {source.table} gets both the old "
+        f"The files of {source.name} have changed, or other rows were loaded after them. Features "
+        "use the files' values from now on, and keep keys that the files lack. "
+        f"A model that learns from {source.table} gets both the old "
         f"and the new rows. If the files correct the earlier ones: {command} --replace all"
     )
 

@@ -243,6 +243,7 @@ def open_intake(
 
     ``again`` reads all files. ``replacing`` reads known files too, but only one of several copies.
     """
+    paths = list(paths)
     source, rows, left_out = open_rows(lake, source, paths, format, needed)
     lake.create(source_table(source))
     table = lake.describe(source.table)
@@ -250,7 +251,8 @@ def open_intake(
     format = (format or Format()).over(source.format)
     skip = Skipped()
     if not (again or replacing):
-        skip = files_to_skip(lake, table, source, {*digests.values()}, format)
+        has_folder = any(map(os.path.isdir, paths))
+        skip = files_to_skip(lake, table, source, digests.values(), format, has_folder=has_folder)
     new = {digest: file for file, digest in digests.items() if digest not in skip.digests}
     files = set(digests if again else new.values())
     # A table takes each digest only once, so one that may come again is recorded with a suffix.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections import Counter
 from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
@@ -20,6 +21,7 @@ _FORMATS = f"{MARK}formats"
 """The summary key for digests of the reading options that the stored rows were loaded with."""
 _UNFILLED = f"{MARK}unfilled"
 """The summary key for the table's columns that the source of some load did not have."""
+_GOING_BACK = "these files were loaded before, and their values now replace those of later loads"
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,20 +33,29 @@ class Skipped:
 
 
 def files_to_skip(
-    lake: Lake, table: TableInfo, source: Source, digests: Set[str], format: Format
+    lake: Lake,
+    table: TableInfo,
+    source: Source,
+    file_contents: Iterable[str],
+    format: Format,
+    *,
+    has_folder: bool,
 ) -> Skipped:
-    """Which of some files the table has loaded. Repeating a load always skips all its files.
+    """Which files the table has loaded, going by their digests. A repeated load skips them all.
 
     Facts can go back to an earlier state: if all files are from before the latest load, none is
-    skipped. Next to a newer file, as in a folder that grows, old files must not undo its changes.
+    skipped. In a folder or next to a newer file, old files must not undo later changes.
     """
+    copies = Counter(file_contents)
+    digests = set(copies)
     known = file_digests(table.digests) & digests
     if not known:
         return Skipped()
     snapshots = lake.history(source.table).snapshots
     loads = [(s.kind, files) for s in snapshots if (files := file_digests(s.digest.split()))]
-    if source.has_facts and known == digests and not (loads and loads[-1][1] & digests):
-        return Skipped()
+    latest = loads[-1][1] if loads else frozenset()
+    if source.has_facts and known == digests and not (has_folder or latest & digests):
+        return Skipped(remarks=(_GOING_BACK,))
     intact, seen = set(known), set[str]()
     for kind, files in loads:
         # A correction that is among the files themselves is meant to override the older ones.
@@ -52,6 +63,8 @@ def files_to_skip(
             intact.clear()
         intact |= files
         seen |= files
+    if source.has_facts:  # a new file may repeat an old one, because its values have returned
+        intact -= {digest for digest in known - latest if copies[digest] > 1}
     is_intact = known <= intact & current_digests(table)
     return Skipped(known, tuple(_remarks(table, source, format, is_intact=is_intact)))
 
@@ -59,8 +72,8 @@ def files_to_skip(
 def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: bool) -> Iterator[str]:
     if not is_intact and source.has_facts:
         yield (
-            "skipped files that were loaded before, but later loads may have changed their values. "
-            "To go back to such a file, load it with --again"
+            "skipped files whose content was loaded before, but later loads may have changed their "
+            "values. To go back to such a file, load it with --again"
         )
     elif not is_intact:
         yield (

@@ -134,7 +134,7 @@ class Loads(RuleBasedStateMachine):
         read = [file for path, file in files.items() if str(path) not in report.skipped]
         skipped = {*files.values()} - {*read}
         assert skipped <= self.loaded
-        if not again and (self.kind != "facts" or {*files.values()} - self.loaded):
+        if not again and (self.kind != "facts" or not numbers or {*files.values()} - self.loaded):
             assert Counter(read) == Counter({*files.values()} - self.loaded)
         self._check_skipped(report, skipped, {*files.values()})
         self._add(report, read, again=again)
@@ -200,7 +200,7 @@ class Loads(RuleBasedStateMachine):
         remarks = " ".join(report.remarks)
         for file in skipped:
             if self._valid([file]) and self.overrides[file] - files:
-                assert "skipped files that were loaded before" in remarks
+                assert "loaded before, but" in remarks
             if self._valid([file]) and self.zones[file] != self.zone:
                 assert "other options" in remarks or "loaded before" in remarks
 
@@ -277,4 +277,14 @@ def test_a_growing_folder_of_facts_keeps_its_latest_values() -> None:
         loads.load(numbers, again=False)
         loads.table_equals_the_model()
         assert loads.facts == {"a": value}
+    loads.teardown()
+
+
+def test_a_new_file_of_facts_with_old_content_is_not_skipped_silently() -> None:
+    """A value that returns gives a file with the bytes of an earlier one."""
+    loads = Loads("facts", is_on_disk=False)
+    for number, value in enumerate((1, 2, 1)):
+        loads.write(number, File((Row(None, "a", value, "p"),)))
+        report = ingest(loads.lake, loads.source, [loads.folder])
+        assert any("--again" in remark for remark in report.remarks) == (number == 2)
     loads.teardown()

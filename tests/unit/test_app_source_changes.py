@@ -257,3 +257,10 @@ def test_a_repeated_json_key_is_ignored_if_it_is_not_loaded(project: Project) ->
     row = '{"k": "a", "at": "2024-05-01T08:00:00Z", "x": 1, "%s": 1, "%s": 2}\n'
     assert project.load(row % ("z", "z") * 2).code == 0
     assert "line 1: an object has two values for 'n'" in project.load(row % ("n", "n") * 2).err
+
+
+def test_text_keys_that_were_written_as_floats_get_a_remark(project: Project) -> None:
+    """Other keys with a dot do not."""
+    project.apply(Definition().code())
+    assert "7.0" not in project.load([ROWS[0] | {"k": "v1.0"}]).err
+    assert "written like 7.0 in 1 row" in project.load([ROWS[1] | {"k": "12.0"}]).err
