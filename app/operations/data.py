@@ -355,6 +355,11 @@ def _label(
         for option in (name for name, is_given in about.items() if is_given):
             raise Usage(f"{option} needs a label", "Add --label SOURCE:COLUMN.")
         return None
+    if request.label_id and request.label_on and request.label_id != request.label_on:
+        raise Usage(
+            "--label-on and --label-id name different columns",
+            "Use --label-on for the first label after each row, or --label-id for the newest one.",
+        )
     ref = of_caller(platform, who).label_called(request.label)
     source = ref.partition(":")[0]
     with hidden_as(who, "Label", request.label):

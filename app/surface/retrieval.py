@@ -61,7 +61,9 @@ _joins_rows = takes(
         "label": _text("Add this column as each row's label.", "SOURCE:COLUMN"),
         "within": _text("How long after a row its label may become known. Default: 7d.", "TIME"),
         "label_on": _text("Columns that match labels to rows. Default: the keys.", "COLUMN,…"),
-        "label_id": _text("… or the one column that identifies a request.", "COLUMN"),
+        "label_id": _text(
+            "… or the column that identifies a request; its newest label counts.", "COLUMN"
+        ),
         "unlabelled": Annotated[
             Unlabelled | None,
             typer.Option(help="Keep rows without a label, with null, or drop them. Default: null."),

@@ -96,6 +96,7 @@ def test_wrong_usage_says_so(paid: Path, tondo: Tondo) -> None:
         ["--spine", "x.csv", "--within", "2d"],
         ["--spine", "x.csv", "--label-on", "card"],
         ["--spine", "x.csv", "--label-id", "id"],
+        ["--spine", "x.csv", "--label", "payments:amount", "--label-id", "id", "--label-on", "x"],
         ["--spine", "x.csv", "--unlabelled", "drop"],
     ):
         ran = tondo("features", "join", "--features", "fraud", "--out", out, *wrong)

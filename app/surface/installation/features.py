@@ -135,9 +135,10 @@ class Features(Calls):
         """Joins each row with the features as of its ``time``; rows keep their order.
 
         ``features`` is a service, or ``view:feature`` and ``view:*`` references; each gives a
-        column ``view__feature``. ``label`` (``source:column``) adds the value that became known
-        ``within`` that time (default: a week), matched on the columns ``label_on`` (default: the
-        entity keys). ``as_of`` reads the lake as it was at that time. The other options say how the
+        column ``view__feature``. ``label`` (``source:column``) adds the first later value that
+        became known ``within`` that time (default: a week), matched on the columns ``label_on``
+        (default: the entity keys); with ``label_id``, it adds the newest value of that id.
+        ``as_of`` reads the lake as it was at that time. The other options say how the
         rows are written, such as ``times="Europe/Berlin"``.
 
         Rows keep their order and their other columns. An unnamed pandas index is dropped.
