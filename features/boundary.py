@@ -72,6 +72,9 @@ def wrapped(error: Exception) -> TondoError:
     elif isinstance(error, MemoryError):
         what = f"not enough memory: {error}".removesuffix(": ")
         hint = "Work on fewer rows at a time, or use a machine with more memory."
+    elif isinstance(error, OverflowError) and "date value out of range" in str(error):
+        what = "a time is outside the years 1 to 9999"
+        hint = "Check the unit of numbers that become times, and durations added to 9999-12-31."
     elif hint := install_hint(error):
         what = str(error).strip().splitlines()[-1]
     else:

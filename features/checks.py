@@ -114,7 +114,7 @@ def how_to_write(number: int, *, as_text: bool = False) -> str:
     if readings:
         return f"Write {', or '.join(readings)}."
     if as_text:
-        return f"Write {number}s, or use ms, min, h or d."
+        return f"Write {number}s or {number}ms, or use min, h or d."
     return f"Write seconds({number}), or use milliseconds(), minutes(), hours() or days()."
 
 

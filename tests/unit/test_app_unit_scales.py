@@ -34,6 +34,8 @@ def test_two_forms_of_one_length_get_a_warning_if_their_values_differ() -> None:
     request = f.RequestView("r", {}, {"x": ref("v:a") < ref("v:b")})
     for (a, x), (b, y) in itertools.combinations(zip(LENGTHS, values, strict=True), 2):
         assert bool(warnings(a < b)) == (x != y), (a, b)
+        assert warnings(a / b) or x == y, (a, b)
+        assert not warnings(a / a)
         planned = resources(view(a=f.max(a), b=f.mean(b)), request)
         assert bool(unit_warnings([], planned)) == (x != y), (a, b)
 
@@ -58,6 +60,13 @@ def test_days_in_seconds_only_fit_seconds(days: int) -> None:
         (EPOCH / 1000 > 1_700_000_000, "* 1_000.", EPOCH / 1000 > 1_700_000_000_000),
         (LATE - col("w_ms"), "/ 1_000", LATE - col("w_ms") / 1_000),
         (LATE - col("w_ms"), "* 1 if", LATE - col("w_ms") * 1),
+        (LATE / col("w_ms"), "/ 1_000", LATE / (col("w_ms") / 1_000)),
+        (
+            col("w_ms") > f.days(1),
+            "by milliseconds(1)",
+            col("w_ms") > f.days(1) / f.milliseconds(1),
+        ),
+        ((col("n") * f.days(1)).log(), "seconds(1)", (col("n") * f.days(1) / f.seconds(1)).log()),
         (MICROS - col("n"), "* 1 to", MICROS - col("n") * 1),
         (col("w_ms") * f.seconds(1), "own unit", col("w_ms") * f.milliseconds(1)),
         (
@@ -102,3 +111,11 @@ def test_a_duration_that_pandas_read_as_nanoseconds_is_refused(days: int) -> Non
         with pytest.raises(f.DefinitionError, match=rf"Write days\({days}\) without pandas"):
             use(pd.Timedelta(f.days(days)))
     assert f.days(days).total_seconds() == pd.Timedelta(days=days).total_seconds()
+
+
+def test_a_time_beyond_the_calendar_can_be_compared_but_not_returned() -> None:
+    """Open periods often end on 9999-12-31, so adding a day must not break a comparison."""
+    far = col("at") + f.days(3_000_000)
+    assert value(f.last(far > col("at"))) is True
+    with pytest.raises(f.TondoError, match="outside the years 1 to 9999"):
+        value(f.last(far))

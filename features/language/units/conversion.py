@@ -119,6 +119,8 @@ class Units:
 
     def _convert_args(self, call: Call, terms: list[Term]) -> tuple[list[Term], Quantity]:
         """The arguments of a call in matching units, and what its result measures."""
+        if call.op == "log":
+            self._current.check_logarithm(terms[0])
         if call.op == "dot":
             return terms, _quantity_of_dot(*terms)
         if call.op in _SAME_UNIT | _COMPARISONS | {"if"} and not _is_rounding(call):

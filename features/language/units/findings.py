@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 
 from tondo.features.durations import DAY, MILLISECOND, MINUTE, SECOND, duration, is_multiple
 from tondo.features.errors import DefinitionError
-from tondo.features.language.expressions import Expr, Lit
+from tondo.features.language.expressions import Col, Expr, Lit
+from tondo.features.language.units.names import unit_in_name, unit_name
 from tondo.features.language.units.quantities import Kind, says_microseconds
 from tondo.features.language.units.terms import Term, number_in
 
@@ -46,8 +47,16 @@ class Findings:
         """Records that a duration is used as a plain number of microseconds."""
         self.warn(
             f"combines a duration with {_other_operand(terms)} whose unit is not clear. Its values "
-            f"are wrong unless that is in microseconds. {_UNIT_HINT}"
+            f"are wrong unless that is in microseconds. {_unit_hint(terms)}"
         )
+
+    def check_logarithm(self, argument: Term) -> None:
+        """Warns if a duration loses its unit in a logarithm."""
+        if _is_unlabelled_duration(argument):
+            self.warn(
+                f"takes the logarithm of {_duration_name(argument)}, which is in microseconds. "
+                "Divide it by a unit first, such as seconds(1) or days(1)."
+            )
 
     def check_plain_numbers(self, terms: Sequence[Term]) -> None:
         """Warns if a duration is compared with, added to or replaced by a plain number."""
@@ -91,6 +100,15 @@ def unit_mismatch(terms: Sequence[Term]) -> DefinitionError:
         f"a duration is combined with {_other_operand(terms)} in another unit",
         f"{_UNIT_HINT} A plain difference of times needs none of these.",
     )
+
+
+def _unit_hint(terms: Sequence[Term]) -> str:
+    """Names the right divisor if the name of the other operand states its unit."""
+    for expr in (term.expr for term in terms if not term.quantity.needs_unit):
+        unit = unit_in_name(expr.name) if isinstance(expr, Col) else None
+        if unit and unit >= MILLISECOND:
+            return f"Going by its name, divide the duration by {unit_name(unit)}(1)."
+    return _UNIT_HINT
 
 
 def _other_operand(terms: Sequence[Term]) -> str:

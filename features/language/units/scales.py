@@ -7,28 +7,16 @@ that only the name of a column states. It never changes a value.
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from tondo.features.aggregations import Aggregation
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
+from tondo.features.language.units.names import unit_in_name, unit_name
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES, Kind, Quantity, Scale
 from tondo.features.language.units.terms import number_in
 
-_UNITS = {
-    1e-3: ("nanoseconds", "nanos", "ns"),
-    1: ("microseconds", "micros", "usec", "us"),
-    MILLISECOND: ("milliseconds", "millis", "msec", "ms"),
-    SECOND: ("seconds", "secs", "sec", "s"),
-    MINUTE: ("minutes", "mins"),
-    HOUR: ("hours", "hrs"),
-    DAY: ("days",),
-}
-"""The name of each unit, and the other suffixes that stand for it."""
-_NOT_A_LENGTH = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
-"""Names such as orders_30_days, bytes_per_s and speed_m_s."""
 _COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
 _SHARED_UNIT = _COMPARISONS | {"add", "sub", "mod", "clip", "fill_null", "if"}
 _PRODUCTS = ("mul", "div", "floordiv")
@@ -85,7 +73,7 @@ class ScaleCheck:
 
     def _visit_cast(self, scale: Scale | None, target: str) -> Scale | None:
         if target == "time":
-            if scale and _unit_name(scale.unit) not in ("", "microseconds"):
+            if scale and unit_name(scale.unit) not in ("", "microseconds"):
                 self.warnings.append(
                     f"casts {_describe(scale)} to a time, but the cast counts microseconds since "
                     f"1970. Write {_factor(scale.unit).replace('/', '//')} before it."
@@ -96,6 +84,9 @@ class ScaleCheck:
         return Scale(1, is_epoch=True) if scale is _TIME else scale
 
     def _visit_product(self, call: Call, left: Scale | None, right: Scale | None) -> Scale | None:
+        # Two named columns may well be a rate, such as minutes of calls per day.
+        if call.op != "mul" and left and right and not (left.column and right.column):
+            self._check_pair(left, right)
         scale, factor = left, call.args[1]
         if call.op == "mul" and left is None:
             scale, factor = right, call.args[0]
@@ -107,7 +98,7 @@ class ScaleCheck:
                 return None if scale.column or unit <= 0 else replace(scale, unit=unit)
             if scale.column and _are_different(scale.unit, unit):
                 self.warnings.append(
-                    f"uses {_describe(scale)} as a number of {_unit_name(unit)}. Multiply it by "
+                    f"uses {_describe(scale)} as a number of {unit_name(unit)}. Multiply it by "
                     "the duration of its own unit."
                 )
         number = abs(number_in(factor) or 1)
@@ -143,22 +134,27 @@ class ScaleCheck:
         for arg, scale in zip(args, scales, strict=True):
             if scale is None:
                 self._check_operand(op, first, arg)
-            elif _are_different(first.unit, scale.unit):
-                self.warnings.append(
-                    f"combines {_describe(first)} with {_describe(scale)}. Convert the latter "
-                    f"with {_factor(scale.unit / first.unit)}, or write * 1 if it is right."
-                )
+            else:
+                self._check_pair(first, scale)
         if not all(math.isclose(scale.unit, first.unit) for scale in known):
             return None
         is_length = op == "mod" or (op == "sub" and number_in(args[1]) is None)
         return replace(first, is_epoch=first.is_epoch and not is_length)
+
+    def _check_pair(self, first: Scale, second: Scale) -> None:
+        if _are_different(first.unit, second.unit):
+            self.warnings.append(
+                f"combines {_describe(first)} with {_describe(second)}. Convert the latter, in "
+                f"parentheses, with {_factor(second.unit / first.unit)}, or write * 1 if it is "
+                "right."
+            )
 
     def _check_operand(self, op: str, scale: Scale, operand: Expr) -> None:
         number = number_in(operand)
         if number is not None and (unit := _likely_unit(abs(number), scale, op)):
             self.warnings.append(
                 f"combines {_describe(scale)} with {number:,}, which looks like "
-                f"{_unit_name(unit)}. If so, write {number:_} {_factor(unit / scale.unit)}."
+                f"{unit_name(unit)}. If so, write {number:_} {_factor(unit / scale.unit)}."
             )
         elif scale in _UNKNOWN_UNIT_HINTS and (name := self._name_without_unit(operand)):
             self.warnings.append(
@@ -177,7 +173,7 @@ class ScaleCheck:
 
 def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
     """The unit in which a constant makes sense, if it makes none in that of the scale."""
-    name, length = _unit_name(scale.unit), number * scale.unit
+    name, length = unit_name(scale.unit), number * scale.unit
     if not name:
         return None
     if scale.is_epoch and op in _COMPARISONS:
@@ -206,26 +202,18 @@ def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
 
 
 def _scale_of_name(column: str) -> Scale | None:
-    snake_case = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", column).lower()
-    stem, _, suffix = snake_case.rpartition("_")
-    if not stem or _NOT_A_LENGTH.search(snake_case):
-        return None
-    units = (unit for unit, suffixes in _UNITS.items() if suffix in suffixes)
-    return next((Scale(unit, base=unit, column=column) for unit in units), None)
-
-
-def _unit_name(unit: float) -> str:
-    return next((names[0] for size, names in _UNITS.items() if math.isclose(unit, size)), "")
+    unit = unit_in_name(column)
+    return Scale(unit, base=unit, column=column) if unit else None
 
 
 def _are_different(unit: float, other: float) -> bool:
     """Whether both are usual units, and not the same. Twice a length is in no other unit."""
-    return len({_unit_name(unit), _unit_name(other)} - {""}) == 2
+    return len({unit_name(unit), unit_name(other)} - {""}) == 2
 
 
 def _describe(scale: Scale) -> str:
     origin = f" (going by the name {scale.column!r})" if scale.column else ""
-    return f"{_unit_name(scale.unit)}{origin}"
+    return f"{unit_name(scale.unit)}{origin}"
 
 
 def _factor(ratio: float) -> str:

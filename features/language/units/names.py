@@ -1,0 +1,39 @@
+"""The names of units of time, and the units that the names of columns state."""
+
+from __future__ import annotations
+
+import math
+import re
+
+from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND
+
+_UNITS = {
+    1e-3: ("nanoseconds", "nanos", "ns"),
+    1: ("microseconds", "micros", "usec", "us"),
+    MILLISECOND: ("milliseconds", "millis", "msec", "ms"),
+    SECOND: ("seconds", "secs", "sec", "s"),
+    MINUTE: ("minutes", "mins"),
+    HOUR: ("hours", "hrs"),
+    DAY: ("days",),
+}
+"""The name of each unit, and the other suffixes that stand for it."""
+_NOT_A_LENGTH = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
+"""Names such as orders_30_days, bytes_per_s and speed_m_s."""
+
+
+def unit_in_name(column: str) -> float | None:
+    """The µs that 1 stands for in a column such as wait_ms, termDays or days_to_ship."""
+    snake_case = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", column).lower()
+    first, *others = snake_case.split("_")
+    if _NOT_A_LENGTH.search(snake_case):
+        return None
+    by_suffix = (unit for unit, names in _UNITS.items() if others and others[-1] in names)
+    by_prefix = (
+        unit for unit, names in _UNITS.items() if first == names[0] and "per" not in others
+    )
+    return next(by_suffix, None) or next(by_prefix, None)
+
+
+def unit_name(unit: float) -> str:
+    """The name of the unit with this many µs; empty if it has none."""
+    return next((names[0] for size, names in _UNITS.items() if math.isclose(unit, size)), "")
