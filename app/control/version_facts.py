@@ -18,6 +18,7 @@ AlertKind = Literal[
 ]
 CHOICES = {"alert": get_args(AlertKind)}
 """The values of names that have only a few."""
+_IMPLAUSIBLE_AGE_DAYS = 3_600
 _FRACTIONS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
 
 
@@ -57,16 +58,27 @@ def metrics_in(condition: str) -> set[str]:
     return {*facts["metrics"], *facts["champion"]["metrics"]}
 
 
-def thresholds_above_one(condition: str) -> Iterator[tuple[str, float]]:
-    """The metrics from 0 to 1 that a valid condition compares with a larger number, with it."""
+def threshold_warnings(condition: str) -> Iterator[str]:
+    """Warnings about numbers in a valid condition that seem to be in the wrong unit."""
+    for name, threshold in _thresholds(condition):
+        if name in _FRACTIONS and threshold > 1:
+            yield f"{name} is never above 1. For {threshold:g}%, write {threshold / 100:g}."
+        elif name == "age" and threshold >= _IMPLAUSIBLE_AGE_DAYS:
+            yield f"age is in days, so {threshold:,} means {threshold / 365:,.0f} years."
+
+
+def _thresholds(condition: str) -> Iterator[tuple[str, float]]:
+    """The last part of each name that is compared with a number, and that number."""
     for node in ast.walk(ast.parse(condition.strip(), mode="eval")):
         operands = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
         for pair in (*pairwise(operands), *pairwise(reversed(operands))):
             match pair:
                 case (
-                    ast.Attribute(attr=name) | ast.Subscript(slice=ast.Constant(str() as name)),
+                    ast.Name(name)
+                    | ast.Attribute(attr=name)
+                    | ast.Subscript(slice=ast.Constant(str() as name)),
                     ast.Constant(int() | float() as threshold),
-                ) if name in _FRACTIONS and threshold > 1:
+                ):
                     yield name, threshold
 
 

@@ -14,7 +14,7 @@ import sys
 import traceback
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import FrozenInstanceError, dataclass, replace
 from functools import partial
 from importlib.machinery import SourceFileLoader
 from operator import attrgetter
@@ -32,6 +32,7 @@ from tondo.app.projects.unapplied import BIND_DEFINITION, FAMILY, MOVE_MODEL, Un
 from tondo.features.creations import Creation, recording
 from tondo.features.definitions import Entity, FeatureService, FeatureView, RequestView, Source
 from tondo.features.extras import install_hint
+from tondo.features.frozen import FrozenMap
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.project_folders import (
@@ -228,7 +229,7 @@ def _code_warnings(
     """The warnings about what the Python files overwrite, never create, or give no unit."""
     warnings = list(dropped.overwritten(creations, resources))
     for file, module in modules.items():
-        warnings += [*unapplied.overwritten(file), *dropped.unused_generators(file, module)]
+        warnings += [*unapplied.ineffective_code(file), *dropped.unused_generators(file, module)]
     specs = [resource.spec for resource in resources]
     for definition in (each.definition for each in creations):
         if (lines := [*bare_number_warnings(definition)]) and of_definition(
@@ -449,6 +450,8 @@ def _located(file: Path) -> Iterator[None]:
 
 
 def _fix_hint(error: BaseException) -> str:
+    if isinstance(error, FrozenInstanceError) or FrozenMap.__name__ in str(error):
+        return "Definitions are immutable. Pass the final values when you create one."
     if isinstance(error, AttributeError) and error.name and error.obj is not None:
         known = (name for name in dir(error.obj) if not name.startswith("_"))
         return did_you_mean(error.name, known, "names")

@@ -18,6 +18,7 @@ from tondo.app.control.yaml_places import read_documents
 from tondo.app.errors import BadInput
 from tondo.app.projects.repeated_keys import repeated_key_warnings
 from tondo.app.projects.source_lines import YAML
+from tondo.app.projects.unused_statements import unused_statement_warnings
 from tondo.features.naming import short_name
 from tondo.features.project_folders import DEFINITIONS_FILE, is_project
 
@@ -104,10 +105,11 @@ def in_file(file: Path) -> Iterator[Unapplied]:
             yield Unapplied(file, call.lineno, kind, name, hint)
 
 
-def overwritten(file: Path) -> Iterator[str]:
-    """Warnings for models and entries of dicts that a later one with their name replaces."""
+def ineffective_code(file: Path) -> Iterator[str]:
+    """Warnings for statements without effect, and for models and dict entries that are replaced."""
     tree = _parsed(file)
     yield from repeated_key_warnings(file, tree)
+    yield from unused_statement_warnings(file, tree)
     kinds = _constructors(tree)
     earlier: dict[tuple[str, str, str], ast.Call] = {}
     for statement in tree.body:
@@ -129,7 +131,7 @@ def _import(file: Path, directory: Path) -> str:
     parts = file.relative_to(directory).with_suffix("").parts
     parts = parts[:-1] if parts[-1] == "__init__" else parts
     move = f"Only {DEFINITIONS_FILE} in the project's folder is read: move the code there"
-    if not parts or parts == ("definitions",) or not all(part.isidentifier() for part in parts):
+    if not parts or parts[0] == "definitions" or not all(part.isidentifier() for part in parts):
         return f"{move}."
     # A star import also works if the file imports definitions.py in turn.
     return f"{move}, or end it with: from {'.'.join(parts)} import *"

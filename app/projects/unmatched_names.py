@@ -15,7 +15,7 @@ from tondo.app.control.policies import deployed_models, plan_of, services_of
 from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import homes_of
 from tondo.app.control.specs import ProjectSpec
-from tondo.app.control.version_facts import example_facts, metrics_in, thresholds_above_one
+from tondo.app.control.version_facts import example_facts, metrics_in, threshold_warnings
 from tondo.app.control.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.platform.compose import Platform
@@ -153,8 +153,7 @@ class _Names:
             evaluate(condition, example_facts(), choices)
         except BadInput as error:
             yield f"{error.what}. {error.hint}"
-        for metric, threshold in thresholds_above_one(condition):
-            yield f"{metric} is never above 1. For {threshold:g}%, write {threshold / 100:g}."
+        yield from threshold_warnings(condition)
         # Once there are versions, their metrics are checked. Models may add metrics of their own.
         for name in () if self.has_versions else sorted(metrics_in(condition) - {*_METRICS}):
             if near := difflib.get_close_matches(name.lower(), _METRICS, n=1, cutoff=0.65):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import shutil
 from pathlib import Path
@@ -17,6 +18,7 @@ from tests.unit.test_app_unapplied import MODEL, MONITOR, add, resource
 from tondo.app.api.application import build_app
 from tondo.app.platform.compose import open_platform
 from tondo.app.projects.loading import load_paths
+from tondo.app.projects.unused_statements import unused_statement_warnings
 from tondo.features import BadInput
 from tondo.training.gallery import ModelVersion
 
@@ -106,6 +108,7 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
         ("when: version, only_if: metrics.auc > 80", "For 80%, write 0.8."),
         ("when: version, only_if: 0 < 92.5 <= champion.metrics.f1", "write 0.925."),
         ("when: version, only_if: metrics.auc * 100 > 80 and metrics.rmse < 80", None),
+        ("when: version, only_if: age > 604800", "age is in days"),
         ("when: schedule, cron: '*/90 * * * *'", "acts like */60"),
         ("when: schedule, cron: '*/30 * * * *'", None),
     ],
@@ -156,3 +159,18 @@ def test_applying_one_file_names_what_it_no_longer_defines(shop: Path) -> None:
         assert "no longer defines Monitor/extra" in warning
     store.apply(shop)
     assert store.plan(shop / "x.yaml")["warnings"] == []
+
+
+@pytest.mark.parametrize("change", ["d['b'] = 1", "d.update(e)", "d |= e", "for k in e: del d[k]"])
+def test_a_dict_that_changes_after_its_last_use_gets_a_warning(change: str) -> None:
+    """Not if it changes before the view is created, or between two views."""
+    use = "v = FeatureView(features=d)"
+    for lines, expected in (([use, change], 1), ([change, use], 0), ([use, change, use], 0)):
+        tree = ast.parse("\n".join(lines))
+        assert len([*unused_statement_warnings(Path("x.py"), tree)]) == expected
+
+
+def test_a_discarded_window_gets_a_warning(shop: Path) -> None:
+    """The feature would count all history."""
+    add(shop, "definitions.py", "import tondo.features as f\nn = f.count()\nn.over(f.days(7))")
+    assert ["over() returns a changed copy" in each for each in load_paths([shop])[2]] == [True]

@@ -1,0 +1,55 @@
+"""Finds statements that seem to change a definition, but cannot, as definitions are immutable."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+from pathlib import Path
+
+_MODIFIERS = frozenset({"over", "where", "by", "fill_null", "cast", "clip", "otherwise"})
+_MUTATORS = frozenset({"append", "extend", "pop", "remove", "setdefault", "update"})
+_COPIED_ARGUMENTS = frozenset({"columns", "defaults", "expect", "features", "schema", "views"})
+
+
+def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
+    """Warnings for discarded results, and for changes to an argument after its last use."""
+    for node in ast.walk(tree):
+        match node:
+            case ast.Expr(ast.Call(ast.Attribute(attr=name), keywords=[])) if name in _MODIFIERS:
+                yield (
+                    f"{file}:{node.lineno}: {name}() returns a changed copy, which is not used. "
+                    "Assign the result."
+                )
+    for name, line in _late_changes(tree).items():
+        yield (
+            f"{file}:{line}: {name} is changed after a definition has copied it, so that "
+            "definition stays as it was. Move this line before it."
+        )
+
+
+def _late_changes(tree: ast.Module) -> dict[str, int]:
+    """The variables that are passed to a definition, changed and never read again, with a line."""
+    copied: set[str] = set()
+    changes: dict[str, int] = {}
+    for statement in tree.body:
+        nodes = list(ast.walk(statement))
+        changed = [name for node in nodes if (name := _changed_variable(node))]
+        changes |= {name.id: name.lineno for name in changed if name.id in copied}
+        for node in nodes:
+            match node:
+                case ast.keyword(argument, ast.Name(variable)) if argument in _COPIED_ARGUMENTS:
+                    copied.add(variable)
+                case ast.Name(variable) if node not in changed:
+                    changes.pop(variable, None)
+    return changes
+
+
+def _changed_variable(node: ast.AST) -> ast.Name | None:
+    match node:
+        case ast.Subscript(ast.Name() as name, ctx=ast.Store() | ast.Del()):
+            return name
+        case ast.AugAssign(ast.Name() as name):
+            return name
+        case ast.Call(ast.Attribute(ast.Name() as name, method)) if method in _MUTATORS:
+            return name
+    return None
