@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from tondo.features.language.expressions import Col
 from tondo.features.plan import ServicePlan
+from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import MatrixColumn, computed, narrowed, output_types
 
 _ENOUGH_ROWS = 20_000
@@ -35,9 +36,8 @@ def lost_precision(
         if kept == len(distinct):
             continue
         low, high = np.quantile(distinct, [0.05, 0.95], method="nearest").tolist()
-        error = min(abs(low), abs(high)) * float(np.finfo(np.float32).eps) / 2
         is_noise = high - low < 1e-12 * abs(low) and pa.types.is_floating(values.type)
-        if error > _MOST_ERROR * (high - low) and not is_noise:
+        if _is_too_coarse(low, high) and not is_noise:
             offset = f"{'-' if low > 0 else '+'} {abs(low)!r}"
             is_feature = isinstance(column.expr, Col) and ":" in name and column.length is None
             example = f'ref("{name}") {offset}' if is_feature else f"... {offset}"
@@ -47,3 +47,20 @@ def lost_precision(
                 f"columns ({example}), and train again."
             )
     return ""
+
+
+def lost_label_precision(labels: Floats) -> str:
+    """Says that float32 merges different values of a numeric label; "" if it hardly does."""
+    for values in labels.reshape(len(labels), -1).T:
+        low, high = np.quantile(values, [0.05, 0.95]).tolist()
+        if high - low > 1e-12 * abs(low) and _is_too_coarse(low, high):
+            return (
+                "Most trainers read the label as float32, which loses its differences. Subtract an "
+                f"offset such as {low:.0f} in Spine(label=…), and train again."
+            )
+    return ""
+
+
+def _is_too_coarse(low: float, high: float) -> bool:
+    error = min(abs(low), abs(high)) * float(np.finfo(np.float32).eps) / 2
+    return error > _MOST_ERROR * (high - low)

@@ -17,6 +17,7 @@ from tondo.features.extras import install_hint
 from tondo.features.plan import ServicePlan
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.caching.keys import digest_of, frame_digest
+from tondo.training.calibration import calibration_remarks
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.comparison import (
     Champion,
@@ -283,6 +284,8 @@ def _gated(
             "Its probabilities are all 0 or 1, as if they were classes. If it has predict_proba, "
             "return that instead of predict."
         )
+    elif dataset.answer.kind in ("probability", "classes") and not useless:
+        remarks += calibration_remarks(dataset.test.label, scores)
     if package.has_own_code and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
         remarks += missing_answer_remarks(read, runtime)
     return comparison, decision, remarks

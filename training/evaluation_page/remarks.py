@@ -17,7 +17,7 @@ from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import feature_names, inputs_of
 from tondo.training.package.own_code.main import NUMBER
 from tondo.training.package.own_code.values import coding, kinds_of
-from tondo.training.precision import lost_precision
+from tondo.training.precision import lost_label_precision, lost_precision
 
 _ENOUGH_ROWS = 5_000
 _FEW_ROWS = 200
@@ -110,6 +110,8 @@ def _of_labels(dataset: Dataset) -> Iterator[str]:
         yield f"There are only {len(test):,} test rows, so all numbers are rough."
     if answer.kind == "probability" and len(np.unique(test)) < 2:
         yield "All test rows have the same outcome: nothing can be said about the model."
+    if answer.kind in ("value", "values", "quantiles") and (why := lost_label_precision(test)):
+        yield why
     if answer.kind != "classes":
         return
     for name, split in dataset.splits().items():

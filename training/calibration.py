@@ -1,0 +1,48 @@
+"""Warns about probabilities that rank rows well, but are too far off to be used as such."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from tondo.training.package.arrays import Floats
+
+_STANDARD_ERRORS = 3
+_RELATIVE_BIAS = 0.5
+"""The difference that matters, as a share of the rate of the rarer outcome."""
+_SMALLEST = 1e-7
+_HINT = (
+    "Use them only for ranking, or look for the cause: class weights, sampling, overfitting, or a "
+    "rate that has changed since the training rows."
+)
+
+
+def calibration_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
+    """A remark if the test scores are clearly biased, or have a higher log loss than a constant.
+
+    ``scores`` has one probability per row, or one per class, of which ``labels`` are the indexes.
+    """
+    labels, scores = labels[labels >= 0], scores[labels >= 0]
+    if len(np.unique(labels)) < 2:
+        return
+    if scores.ndim == 1:
+        rate, mean = labels.mean(), scores.mean()
+        is_large = abs(mean - rate) > _RELATIVE_BIAS * min(rate, 1 - rate)
+        if is_large and _is_clearly_positive((scores - labels) * np.sign(mean - rate)):
+            yield f"Its probabilities average {mean:.3g}, but the test rate is {rate:.3g}. {_HINT}"
+            return
+        scores, labels = np.column_stack([1 - scores, scores]), labels.round()
+    classes = labels.astype(np.int64)
+    losses = -np.log(np.maximum(scores[np.arange(len(classes)), classes], _SMALLEST))
+    constant = -np.log(np.bincount(classes)[classes] / len(classes))
+    if _is_clearly_positive(losses - constant):
+        yield (
+            f"Its probabilities have a log loss of {losses.mean():.4f}, worse than the "
+            f"{constant.mean():.4f} of a constant. {_HINT}"
+        )
+
+
+def _is_clearly_positive(values: Floats) -> bool:
+    """Whether the mean is further above zero than chance explains."""
+    return bool(values.mean() > _STANDARD_ERRORS * values.std() / np.sqrt(len(values)))
