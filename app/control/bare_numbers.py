@@ -28,7 +28,7 @@ def doubtful_numbers(
             yield from doubtful_numbers(value, text, (*path, index))
     elif _DURATION.fullmatch(str(readable)):
         number = spec.meaning if isinstance(spec, Unquoted) else spec
-        if type(number) in (int, float) and number:
+        if isinstance(number, int | float) and number and number is not True:
             yield path, _bare_number_warning(int(number), readable)
 
 

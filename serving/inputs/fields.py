@@ -202,6 +202,9 @@ def _json_name(value: object) -> str:
 
 
 def _wrong_type(expected: Field, value: object, what: str) -> BadInput:
+    if expected.dtype == "int" and isinstance(value, float) and abs(value) >= INT64:
+        # The JSON parser turns such integers into floats.
+        return BadInput(f"{what} {expected.name!r} exceeds 64 bits", _expects(expected))
     return BadInput(f"{what} {expected.name!r} is {_json_name(value)}", _expects(expected))
 
 
