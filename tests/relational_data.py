@@ -360,11 +360,10 @@ def make_case(seed: int, folder: Path, export: str = "") -> Case:
         leak(case)
     case.description = f"{shape.__name__}, {leak.__name__ if leak else 'no leak'}"
     if export == "tenants":
-        if "customer" not in case.tables:  # without a list, init only states its assumption
-            case.entities("customer", 600)
+        customers = ROWS if shape is grandchildren else 600
         for table in case.tables.values():
             for name in {"#customer", "@customer"} & set(table):
-                tenant, table[name] = divmod(table[name], 150)
+                tenant, table[name] = divmod(table[name], customers // 4)
                 table["realm"] = np.array(["north", "east", "south", "west"])[tenant]
     _write(case, folder)
     return case

@@ -9,27 +9,15 @@ import pytest
 
 import tondo
 from tests.relational_data import EXPORTS, SHAPES, make_case
+from tests.unit.test_app_draft_accounting import check_accounting
 from tests.unit.test_app_draft_prepare_script import check_prepare_script
-from tondo.app.projects.draft.omissions import NO_FEATURE
 from tondo.app.projects.draft.project import draft_project
-from tondo.app.projects.draft.tables import read_tables
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 
 CASES = 204
 MARGINS = {"auc": 0.08, "r2": 0.15}
 """How far a score may be above the honest one: over three standard errors of 360 test rows."""
-
-
-def check_columns_are_accounted_for(files: Path, project: Path, said: str) -> None:
-    """Each column is in the output, or in the project's code outside the schemas."""
-    code = "".join(path.read_text() for path in project.glob("*.py"))
-    code = re.sub(r"schema=\{.*?\}", "", code, flags=re.DOTALL)
-    assert NO_FEATURE not in said
-    for table in read_tables([files], Format()):
-        for name in table.headers if f"Not used: {table.name}," not in said else ():
-            is_named = re.search(rf"(?<![\w.])({table.name}\.)?{name}\b", said)
-            assert is_named or f'"{name}"' in code, f"{table.name}.{name}\n{said}"
 
 
 def check_case(seed: int, folder: Path, export: str = "") -> None:
@@ -46,7 +34,7 @@ def check_case(seed: int, folder: Path, export: str = "") -> None:
     assert not as_numbers & numbered, report
     assert not [name for name in as_numbers if name.startswith(tuple(case.leaks))], report
     assert not re.search(r"Left out: \S*(tenure|rating|size|income|margin), .* computed", report)
-    check_columns_are_accounted_for(folder / "files", project, "\n".join(lines))
+    check_accounting(folder / "files", project, "\n".join(lines))
     check_prepare_script(project)
     store = tondo.open()
     store.apply(project)

@@ -25,6 +25,7 @@ from tondo.app.projects.draft.omissions import explain_omissions
 from tondo.app.projects.draft.outcomes import Outcome, outcome_of
 from tondo.app.projects.draft.related import Related
 from tondo.app.projects.draft.routes import Routes, find_routes
+from tondo.app.projects.draft.row_counts import join_notes
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.series import series_key
 from tondo.app.projects.draft.split_notes import (
@@ -37,7 +38,7 @@ from tondo.app.projects.draft.steps import AddTime
 from tondo.app.projects.draft.tables import SERIES, Table
 from tondo.app.projects.draft.tenants import Tenants
 from tondo.app.projects.draft.time_option import TimeChoice
-from tondo.app.projects.draft.unnamed_keys import code_assumptions, possible_id_note, unnamed_keys
+from tondo.app.projects.draft.unnamed_keys import code_assumptions, quantity_notes, unnamed_keys
 from tondo.app.projects.draft.unused import link_notes, unused_tables
 from tondo.app.projects.draft.views import Facts, History, usual_window
 
@@ -207,8 +208,6 @@ def choose(
             assumptions.append(
                 label_assumption(label, time, separation.gap, subjects, is_feature=reads_label)
             )
-    alone = {view.columns for view in views}
-    assumptions += [text for column, text in tenants.assumptions.items() if (column,) in alone]
     assumptions += code_assumptions(views, routes, screening, guidance)
     for note in (*split_notes, *distant_subject_notes(main, outcome, facts, by)):
         screening.note(note)
@@ -231,7 +230,17 @@ def choose(
     read = [(name, column) for column in (label, time, *inputs, *keys)]
     explain_omissions([t for t in tables if t.name not in unused], read, views, routes, screening)
     numeric = [(name, column) for column in inputs if column not in ids]
-    screening.note(possible_id_note(numeric, views, routes, screening, guidance))
+    for note in quantity_notes(numeric, views, routes, screening, guidance):
+        screening.note(note)
+    groups = [*(view.columns for view in views), by, *((n,) for n in inputs if n in ids)]
+    single_keys = [(name, group[0]) for group in groups if len(group) == 1]
+    single_keys += [
+        (table, join.pairs[0][1])
+        for table in routes.on_the_way_to(routes.previous.keys() - unused.keys())
+        for join in routes.steps[table]
+        if len(join.pairs) == 1
+    ]
+    assumptions += tenants.assumptions(single_keys)
     choices = Choices(
         main,
         outcome,
@@ -244,7 +253,11 @@ def choose(
         screening.left_out,
         categories=[n for n in inputs if n in ids and main.columns[n].dtype == "int"],
         unused=unused,
-        notes=[*screening.notes, *link_notes(name, links)],
+        notes=[
+            *join_notes(tables, routes, links, unused),
+            *screening.notes,
+            *link_notes(name, links),
+        ],
         gap=separation.gap,
         assumptions=[*column_assumptions(main, inputs, views, related, screening), *assumptions],
     )

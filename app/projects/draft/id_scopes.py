@@ -26,7 +26,7 @@ from tondo.app.projects.draft.measures import (
 )
 from tondo.app.projects.draft.tables import Column, Table
 
-_ENOUGH, _SAMPLE, _MOST_COLUMNS = 10, 30_000, 30
+_ENOUGH, _MANY, _SAMPLE, _MOST_COLUMNS = 10, 100, 30_000, 30
 _ALIKE, _DENSE, _NEARLY_ALL = 0.5, 0.8, 0.95
 
 
@@ -83,17 +83,26 @@ class IdScopes:
 
         With ``over_time``, rows of the same moment, such as the lines of an order, prove nothing.
         """
-        rows = np.arange(len(self._rows))
-        if over_time and (time := event_time(self._table)):
-            moments = key_codes(self._table, [time])[self._rows]
-            rows = np.unique(combined(self._things, moments), return_index=True)[1]
-        a, b = _neighbors(rows, self._things)
+        a, b = self._repeats(over_time=over_time)
         names = []
         for column in self._others() if len(a) else ():
             codes = group_codes([column.values]) + 1
             chance = count_pairs(combined(codes, self._scopes)) / count_pairs(self._scopes)
             is_telling = len(a) * (1 - chance) >= _ENOUGH
             if is_telling and beyond_chance((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL:
+                names.append(column.name)
+        return names
+
+    def levels(self) -> list[str]:
+        """The numbers that stay alike over time for an id in a scope, but not across scopes."""
+        a, b = self._repeats(over_time=True)
+        c, d = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
+        names = []
+        for column in filter(is_number, self._others()) if min(len(a), len(c)) >= _MANY else ():
+            values = numbers(column)
+            values = values - group_means(self._scopes, values)[self._scopes]
+            is_unrelated = abs(correlation(values[c], values[d])) < 3 / np.sqrt(len(c))
+            if is_unrelated and correlation(values[a], values[b]) > _ALIKE:
                 names.append(column.name)
         return names
 
@@ -118,6 +127,14 @@ class IdScopes:
         a, b = _neighbors(np.argsort(ids), scopes)
         times = numbers(take(self._table.columns[time], rows))
         return bool((times[b] > times[a]).sum() >= _ENOUGH * (1 + (times[b] < times[a]).sum()))
+
+    def _repeats(self, *, over_time: bool) -> tuple[Ints, Ints]:
+        """Pairs of rows with the same id and scope."""
+        rows = np.arange(len(self._rows))
+        if over_time and (time := event_time(self._table)):
+            moments = key_codes(self._table, [time])[self._rows]
+            rows = np.unique(combined(self._things, moments), return_index=True)[1]
+        return _neighbors(rows, self._things)
 
     def _others(self) -> Iterator[Column]:
         for name, column in list(self._table.columns.items())[:_MOST_COLUMNS]:

@@ -26,10 +26,7 @@ def explain_omissions(
     screening: Screening,
 ) -> None:
     """Records a reason for each column that has none, unless it is ``read`` or a view needs it."""
-    names = {table.name for table in tables}
-    for name in reversed(routes.previous):  # an unused table may lead to one that is used
-        if name in names:
-            names.add(routes.previous[name])
+    names = routes.on_the_way_to([table.name for table in tables])
     keys = [end for pair in routes.followed if pair[1][0] in names for end in pair]
     columns = [*read, *keys, *(column for view in views for column in _view_columns(view))]
     for table in (*tables, *(view.table for view in views)):

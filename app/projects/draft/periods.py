@@ -29,7 +29,7 @@ class Periods:
 
 def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
     """The periods of the labeled rows, if training and validation end a ``gap`` early."""
-    times = _labeled_times(time, outcome)
+    times = labeled_times(time, outcome)
     last = len(times) - 1
     start, validate, test, end = (int(times[int(s * last)]) for s in (0.0, _VALIDATE, _TEST, 1.0))
     # With years or months, two shares may fall on the same time, and leave a part without rows.
@@ -47,9 +47,10 @@ def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
 def has_room(time: Column, outcome: Outcome, gap: int) -> bool:
     """Whether enough rows are left to learn from with this gap between the periods."""
     training_end = find_periods(time, outcome, gap).validate - gap
-    return bool((_labeled_times(time, outcome) < training_end).mean() >= _LEAST_TRAINING)
+    return bool((labeled_times(time, outcome) < training_end).mean() >= _LEAST_TRAINING)
 
 
-def _labeled_times(time: Column, outcome: Outcome) -> Ints:
+def labeled_times(time: Column, outcome: Outcome) -> Ints:
+    """The sorted times of the rows with a label (µs)."""
     labeled = time.values.filter(outcome.column.values.is_valid()).drop_null()
     return np.sort(np.asarray(labeled.cast("int64")))

@@ -25,10 +25,13 @@ from tondo.app.projects.draft.outcomes import Outcome, answer_notes
 from tondo.app.projects.draft.overlaps import without_overlap
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
 from tondo.app.projects.draft.restarting_ids import with_ids_per_file
+from tondo.app.projects.draft.row_counts import gap_note, incomplete_row_notes
 from tondo.app.projects.draft.sentinels import sentinel_notes
 from tondo.app.projects.draft.source_text import word
 from tondo.app.projects.draft.tables import Table, read_tables
 from tondo.app.projects.draft.time_option import named_columns, read_time_options
+from tondo.app.projects.draft.total_rows import total_notes
+from tondo.app.projects.draft.unread_input import unread_file_notes
 from tondo.app.projects.draft.writing import files
 from tondo.app.projects.gitignore import write_gitignore
 from tondo.features.reading.format import Format
@@ -74,6 +77,8 @@ def draft_project(
     """
     times = [text for text in _several(time) if text]
     tables = read_tables(data, format, named_columns(times), predict)
+    # Before the project is written, as it may be inside a folder of the data.
+    file_notes = [*unread_file_notes(data, (file for table in tables for file in table.files))]
     main, label = find_column(tables, predict or _asked(tables, ask), "--predict")
     predicted = main.name, label.name
     guidance = read_guidance(
@@ -122,7 +127,10 @@ def draft_project(
     lines = [
         *_decided(choices),
         *(() if answer else answer_notes(choices.outcome)),
+        *_incomplete_rows(choices),
+        *file_notes,
         *_unread(tables),
+        *(note for t in tables if t.name not in choices.unused for note in total_notes(t)),
         *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
         *future_notes(choices.sources().values()),
     ]
@@ -159,7 +167,7 @@ def _decided(choices: Choices) -> Iterator[str]:
     yield f"{word(outcome.column.name)}: {question(outcome)} Learned from {main.name}."
     if choices.time:
         split = "" if choices.by else "; the newest rows test the model"
-        yield f"A row of {main.name} happens at {choices.time}{split}."
+        yield f"A row of {main.name} happens at {choices.time}{split}. --time names another column."
     yield from calendar_notes(main, choices.time)
     if choices.inputs:
         yield f"Requests supply {', '.join(choices.inputs)}."
@@ -180,6 +188,17 @@ def _decided(choices: Choices) -> Iterator[str]:
     for name, why in choices.unused.items():
         yield f"Not used: {name}, because {why}."
     yield from choices.notes
+
+
+def _incomplete_rows(choices: Choices) -> Iterator[str]:
+    for table, time in choices.sources().values():
+        if table.name == choices.main.name:
+            required = [choices.outcome.column.name, choices.time, *choices.by]
+            yield from incomplete_row_notes(choices.main, required, "Not learned from")
+        else:
+            yield from incomplete_row_notes(table, [time], "Not counted")
+    if choices.gap:
+        yield gap_note(choices.main.columns[choices.time], choices.outcome, choices.gap)
 
 
 def _unread(tables: Sequence[Table]) -> Iterator[str]:

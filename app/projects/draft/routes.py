@@ -35,7 +35,8 @@ class Routes:
     reasons why linked tables cannot be used. ``previous`` has the table from which each is
     reached, and ``followed`` the pairs of columns on the way, the nearer one first. ``added_up``
     has the distant tables without a time whose totals were merged into another. The user
-    wants the ``kept`` columns to be read, even if they are named like ids.
+    wants the ``kept`` columns to be read, even if they are named like ids. ``steps`` has the
+    joins of each table with its previous one.
     """
 
     tables: dict[str, Table]
@@ -49,6 +50,15 @@ class Routes:
     followed: list[tuple[ColumnName, ColumnName]] = field(default_factory=list)
     added_up: list[str] = field(default_factory=list)
     kept: Collection[ColumnName] = ()
+    steps: dict[str, list[Join]] = field(default_factory=dict)
+
+    def on_the_way_to(self, tables: Collection[str]) -> list[str]:
+        """The linked ones of these tables, and those that lead to them, the nearest first."""
+        names = set(tables)
+        for name in reversed(self.previous):
+            if name in names:
+                names.add(self.previous[name])
+        return [name for name in self.previous if name in names]
 
     def is_id(self, table: str, name: str) -> bool:
         """Whether a column identifies something, so that its size means nothing."""
@@ -96,6 +106,7 @@ def find_routes(
         routes.followed += [
             ((before, ours), (name, theirs)) for j in joins[name] for ours, theirs in j.pairs
         ]
+    routes.steps = {name: list(each) for name, each in joins.items()}
     routes.joins = {name: joins[name] for name, before in previous.items() if before == main}
     distant = [name for name, before in previous.items() if before != main]
     lookups = {n for n in distant if _is_lookup(routes, previous[n], n, joins[n][0])}

@@ -29,8 +29,6 @@ def group_split_notes(table: Table, key: Sequence[str], why: str) -> Iterator[st
         f"Rows with the same {names} stay together{why}: the model is tested on others than it "
         "learned from. --key names another column."
     )
-    if missing := int((key_codes(table, key) < 0).sum()):
-        yield f"{missing:,} rows have no {names}, and are not learned from."
 
 
 def memorized_note(table: Table, memorized: Memorized, *, is_held_out: bool) -> str:

@@ -26,6 +26,7 @@ from tondo.app.projects.draft.raw_columns import MOST_BYTES, MOST_ROWS, RawColum
 from tondo.app.projects.draft.steps import AddConstant, Read, Steps
 from tondo.app.projects.draft.table_files import TableFiles, table_files
 from tondo.app.projects.draft.time_columns import are_years
+from tondo.app.projects.draft.unread_input import unread_part_notes
 from tondo.app.projects.draft.unread_times import UnreadTime
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn, Remarks, Unclear
@@ -200,6 +201,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     by_file, final, remarks = _typed(files, findings, inferred.format, optional)
     rows = pa.concat_tables(by_file.values())
     notes += range_notes(by_file)
+    notes += unread_part_notes(files, format)
     if len(files) > 1:
         first, last = files[0].name, files[-1].name
         notes.insert(0, f"{group.name} is one table of {len(files)} files, {first} to {last}.")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from tondo.app.projects.draft.event_times import event_time
@@ -15,7 +15,7 @@ from tondo.app.projects.draft.measures import group_codes, is_unique
 from tondo.app.projects.draft.steps import AddTime
 from tondo.app.projects.draft.tables import Column, Table
 
-_MOST_TRIED = 8
+_MOST_TRIED, _MOST_NAMED = 8, 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,47 +35,88 @@ class _Candidate:
 class Tenants:
     """Records the tenant of each key in ``links``, and links the tenants' columns too.
 
-    ``notes`` say what was decided. ``assumptions`` are about the keys of the table to learn from
-    for which the data has no evidence either way.
+    ``notes`` say what was decided.
     """
 
     def __init__(
         self, tables: Sequence[Table], links: Links, predicted: ColumnName, guidance: Guidance
     ) -> None:
         self.notes: list[str] = []
-        self.assumptions: dict[str, str] = {}
+        self._settled: set[ColumnName] = set()
         self._tables = {table.name: table for table in tables}
         self._links, self._predicted, self._guidance = links, predicted, guidance
         main = self._tables[predicted[0]]
         ids = [n for n, c in main.columns.items() if n in guidance.key or is_named_id(as_key(c))]
         keys = {*links.columns(), *guidance.within, *guidance.ids, *((main.name, n) for n in ids)}
         for columns in sorted({links.same_keys(key) for key in keys - {predicted}}):
-            self._decide(columns)
+            if self._decide(columns):
+                self._settled.update(columns)
         self._drop_shortcuts()
 
-    def _decide(self, columns: Sequence[ColumnName]) -> None:
-        """Decides for one key, which has these columns in the tables."""
+    def assumptions(self, keys: Iterable[ColumnName]) -> Iterator[str]:
+        """States that each key has no tenant, unless the data or the user has settled that."""
+        settled = {*self._settled, *((t, name) for (t, _), name in self._links.tenants.items())}
+        for key in keys:
+            if key in settled or key[1] not in self._tables[key[0]].columns:
+                continue
+            columns = self._links.same_keys(key)
+            settled.update(columns)
+            if text := next(
+                filter(None, map(self._assumption, dict.fromkeys([key, *columns]))), ""
+            ):
+                yield text
+
+    def _assumption(self, key: ColumnName) -> str:
+        table, name = self._tables[key[0]], key[1]
+        if not self._column(key).is_key or self._column(key).is_unique:
+            return ""
+        tenants = {column.name: column for column in self._possible_tenants(key, lasts=False)}
+        # There may be more stores than any of them has customers.
+        tenants |= {
+            column.name: column
+            for column in map(as_key, table.columns.values())
+            if is_named_id(column) and column.distinct <= table.rows / 2
+            if column.name != name and not names_a_person(column.name)
+            if (table.name, column.name) != self._predicted
+        }
+        possible = [
+            column
+            for column in tenants.values()
+            if (scopes := IdScopes(table, name, group_codes([column.values]))).is_shared
+            if not scopes.agrees
+        ]
+        if not possible:
+            return ""
+        names = [each.name for each in possible if is_named_id(each) or each.dtype == "str"]
+        option = f"--within {table.name}.{name}="
+        if len(names) == 1:
+            return (
+                f"Each {name} means the same in every {names[0]}. If not, add {option}{names[0]}."
+            )
+        scope = f", whatever their {' or '.join(names[:_MOST_NAMED])}" if names else ""
+        return (
+            f"Each {name} means the same in all rows{scope}. If it is only unique within another "
+            f"column, add {option}COLUMN."
+        )
+
+    def _decide(self, columns: Sequence[ColumnName]) -> bool:
+        """Decides for the key with these columns; returns False if there is no evidence."""
         for key in columns:
             if (tenant := self._guidance.within.get(key)) is not None:
                 if tenant not in ("", FILE):
                     self._apply(_Candidate(key, tenant), columns)
-                return
+                return True
         most = max(self._column(key).distinct for key in columns)
         if any(
             self._column(key).is_unique and (_is_own(key) or self._column(key).distinct == most)
             for key in columns
         ):
-            return
+            return True
         candidates = [each for key in columns for each in self._candidates(key, columns)]
         if not candidates:
-            return
-        best = max(candidates, key=lambda each: (each.is_certain, bool(each.why)))
+            return False
+        best = max(candidates, key=lambda each: each.is_certain)
         name, tenant = best.key[1], best.tenant
-        if not best.why:
-            self.assumptions[name] = (
-                f"Each {name} means the same in every {tenant}. If not, add {best.option}."
-            )
-            return
         question = f"Does each {tenant} have its own {name} values? {best.why}."
         if answer := best.is_certain or self._guidance.decides(question):
             self._apply(best, columns)
@@ -84,6 +125,7 @@ class Tenants:
                 f"Check: rows with the same {name} are merged, whatever their {tenant}. "
                 f"{best.why}. If each {tenant} has its own {name} values, add {best.option}."
             )
+        return True
 
     def _column(self, key: ColumnName) -> Column:
         return as_key(self._tables[key[0]].columns[key[1]])
@@ -113,10 +155,14 @@ class Tenants:
                 if event_time(table) in attributes:  # as for any two keys that rarely meet twice
                     is_strong = scopes.counts_events
                 yield _Candidate(key, tenant, why, is_strong and bool(event_time(table) or is_id))
+            elif is_common and not is_main and (levels := scopes.levels()):
+                why = f"In {table.name}, {levels[0]} is only alike in rows that share both"
+                # The same item may well have an unrelated stock in each store.
+                is_strong = names_a_person(name) or not is_id
+                is_everywhere = all(self._counterpart(table.name, tenant, each) for each in others)
+                yield _Candidate(key, tenant, why, is_strong and is_everywhere)
             elif (is_id or column.dtype == "str") and scopes.has_own_ranges:
                 yield _Candidate(key, tenant, f"The numbering starts again in each {tenant}")
-            elif is_main and (is_id or (is_common and column.dtype == "str")):
-                yield _Candidate(key, tenant)
 
     def _possible_tenants(self, key: ColumnName, *, lasts: bool) -> list[Column]:
         """The columns that may be tenants, ids first. A period is none for a key that ``lasts``."""

@@ -20,6 +20,7 @@ from tondo.app.projects.draft.views import Facts, History
 
 _NEARLY_ALL, _FEW_ROOTS = 0.9, 0.01
 _FEWEST_ROWS, _MOST_CODES = 5, 12
+_LONG_NUMBER = 10_000
 _ROLE = re.compile(
     r"_by$|(assigned|reports|belongs|ship|bill|sold)_?to$|(^|_)(agent|approver|assignee|cashier"
     r"|clerk|creator|doctor|manager|operator|owner|parent|referrer|rep|reviewer|supervisor)$"
@@ -120,32 +121,43 @@ def code_assumptions(
         )
 
 
-def possible_id_note(
+def quantity_notes(
     inputs: Sequence[ColumnName],
     views: Sequence[History | Facts],
     routes: Routes,
     screening: Screening,
     guidance: Guidance,
-) -> str:
-    """Names the integers that are read as quantities but named like a role, as approved_by is."""
+) -> Iterator[str]:
+    """Names the whole numbers that are read as quantities, since any of them may be an id."""
     columns = [*inputs]
     for view in views:
         read = view.numbers if isinstance(view, History) else view.features
         columns += [screening.origin(view.table.name, n) for n in read if n not in view.categories]
-    names = [
-        screening.label(table, name)
+    integers = {
+        screening.label(table, name): column
         for table, name in dict.fromkeys(columns)
-        if _ROLE.search(name) and (table, name) not in guidance.keep | guidance.unlinked
-        if name != screening.evidence.outcome.column.name
+        if (table, name) not in guidance.keep | guidance.unlinked
+        if name != screening.evidence.outcome.column.name and name in routes.tables[table].columns
         if (column := as_key(routes.tables[table].columns[name])).dtype == "int"
         if column.distinct > 2
-    ]
-    if not names:
-        return ""
-    return (
-        f"Check: these are read as quantities, but may be ids: {', '.join(names)}. If they are, "
-        f"add --id {','.join(names)}."
-    )
+    }
+    likely = [n for n, c in integers.items() if _ROLE.search(c.name) or _has_values_of_ids(c)]
+    if likely:
+        yield (
+            f"Check: these are read as quantities, but may be ids: {', '.join(likely)}. If they "
+            f"are, add --id {','.join(likely)}."
+        )
+    if others := [name for name in integers if name not in likely]:
+        yield f"Read as quantities: {', '.join(others)}. For an id or a code, add --id COLUMN."
+
+
+def _has_values_of_ids(column: Column) -> bool:
+    """Whether long numbers, which are not rounded, recur as measurements would not."""
+    if not _MOST_CODES < column.distinct <= column.known / 3:
+        return False
+    values = np.unique(np.asarray(column.values.drop_null()))
+    has_one_length = len(str(values[0])) == len(str(values[-1]))
+    return bool(values[0] >= _LONG_NUMBER and has_one_length and len(np.unique(values % 10)) > 5)
 
 
 def _may_be_codes(column: Column) -> bool:

@@ -1,0 +1,62 @@
+"""Accounts for rows: which are learned from, and which a link fails to match."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterator, Sequence
+
+import numpy as np
+
+from tondo.app.projects.draft.links import Links
+from tondo.app.projects.draft.measures import matching_rows
+from tondo.app.projects.draft.outcomes import Outcome
+from tondo.app.projects.draft.periods import find_periods, labeled_times
+from tondo.app.projects.draft.preparing import columns_of
+from tondo.app.projects.draft.routes import Routes
+from tondo.app.projects.draft.tables import Column, Table
+
+
+def incomplete_row_notes(table: Table, required: Sequence[str], effect: str) -> Iterator[str]:
+    """Counts the rows that lack a ``required`` value, each under the first one that it lacks."""
+    remaining, counts = np.ones(table.rows, np.bool_), []
+    for name in filter(None, required):
+        is_missing = np.asarray(table.columns[name].values.is_null(nan_is_null=True)) & remaining
+        remaining &= ~is_missing
+        if is_missing.any():
+            counts.append(f"{is_missing.sum():,} without {name}")
+    if counts:
+        yield f"{effect}, of the {table.rows:,} rows of {table.name}: {', '.join(counts)}."
+
+
+def gap_note(time: Column, outcome: Outcome, gap: int) -> str:
+    """Counts the labeled rows that fall between the periods of a split by time."""
+    periods, times = find_periods(time, outcome, gap), labeled_times(time, outcome)
+    starts = np.array([periods.validate, periods.test])
+    count = (np.searchsorted(times, starts) - np.searchsorted(times, starts - gap)).sum()
+    return f"Not learned from: {count:,} rows in the gaps of the split (GAP in model.py)."
+
+
+def join_notes(
+    tables: Sequence[Table], routes: Routes, links: Links, unused: Collection[str]
+) -> Iterator[str]:
+    """States each join on the way to a table in use, with the rows that it does not match."""
+    by_name = {table.name: table for table in tables}
+    for name in routes.on_the_way_to(by_name.keys() - set(unused)):
+        near, far = by_name[routes.previous[name]], by_name[name]
+        for join in routes.steps[name]:
+            ours = columns_of(near, [column for column, _ in join.pairs])
+            theirs = columns_of(far, [column for _, column in join.pairs])
+            unmatched = [
+                f"{count:,} of {table.rows:,} rows of {table.name}"
+                for table, left, right in ((near, ours, theirs), (far, theirs, ours))
+                if (count := int((matching_rows(left, right) < 0).sum()))
+            ]
+            note = "Linked: " + " and ".join(f"{near.name}.{a}={name}.{b}" for a, b in join.pairs)
+            note += f", with no match for {' and '.join(unmatched)}." if unmatched else "."
+            if not set(join.pairs) & set(links.named_between(near.name, name)):
+                # Unlinking the column that others refer to would remove their links as well.
+                is_lookup = all(column.is_unique for column in theirs)
+                table, columns = (near, ours) if is_lookup else (far, theirs)
+                options = (shlex.quote(f"{table.name}.{each.name}=none") for each in columns)
+                note += f" If that is wrong, add --link {' --link '.join(options)}."
+            yield note

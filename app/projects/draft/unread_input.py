@@ -1,0 +1,82 @@
+"""Names the parts of the input that are in no table: files, sheets, lines and unnamed columns."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Sequence, Set
+from dataclasses import replace
+from pathlib import Path
+
+from tondo.app.errors import BadInput
+from tondo.features.reading.files import DataFile
+from tondo.features.reading.format import Format
+from tondo.features.reading.layout import LaidOut
+from tondo.features.reading.names import is_index
+from tondo.features.reading.piece import Reader
+from tondo.features.reading.table import open_file
+
+_MOST_NAMES = 8
+
+
+def unread_file_notes(paths: Iterable[Path], read: Iterable[Path]) -> Iterator[str]:
+    """Names whatever the folders among ``paths`` have besides the files that were ``read``."""
+    files = {Path(os.path.abspath(file)) for file in read}
+    used = files | {folder for file in files for folder in file.parents}
+    names: dict[str, list[str]] = {}
+    for root in dict.fromkeys(Path(os.path.abspath(path)) for path in paths):
+        for path in _unread_paths(root, used):
+            names.setdefault(_reason(path), []).append(str(path.relative_to(root)))
+    for why, group in names.items():
+        yield f"Not read: {_first_names(group)}: {why}."
+
+
+def _unread_paths(folder: Path, used: Set[Path]) -> Iterator[Path]:
+    for path in sorted(folder.iterdir()) if folder.is_dir() else ():
+        yield from _unread_paths(path, used) if path in used else [path]
+
+
+def _reason(path: Path) -> str:
+    if path.name.startswith((".", "_", "~$")):
+        return "names that start with ., _ or ~$ are skipped. If that is data, rename it"
+    if path.is_symlink():
+        return "a link that leads to no further data"
+    if path.is_dir():
+        return "no data files inside"
+    return "not a known type of data file. If that is data, save it as .csv or .parquet"
+
+
+def unread_part_notes(files: Iterable[DataFile], format: Format) -> Iterator[str]:
+    """Names what is skipped in the files of a table, once for all files that have the same."""
+    names_by_part: dict[tuple[str, str], list[str]] = {}
+    for file in files:
+        yield from _sheet_notes(file, format)
+        for part in _unread_parts(open_file(file, format, {})):
+            names_by_part.setdefault(part, []).append(file.name)
+    for (what, why), names in names_by_part.items():
+        yield f"Not read: {what} of {_first_names(names)}: {why}."
+
+
+def _unread_parts(reader: Reader) -> Iterator[tuple[str, str]]:
+    if numbers := [str(number) for number, name in enumerate(reader.names, 1) if not name]:
+        what = f"column{'s' if numbers[1:] else ''} {_first_names(numbers)}"
+        yield what, "no name in the header. If that is data, add a name"
+    if any(map(is_index, reader.names)):
+        yield "the pandas index", "it has no name. If it is data, save it with reset_index()"
+    if isinstance(reader, LaidOut):
+        above = reader.layout.lines - 1 - sum(name.count("\n") for name in reader.names)
+        if above > 0:
+            yield "line 1" if above == 1 else f"lines 1 to {above}", "above the header"
+
+
+def _sheet_notes(file: DataFile, format: Format) -> Iterator[str]:
+    if file.kind == "workbook" and format.sheet is not None:
+        try:
+            open_file(file, replace(format, sheet=None), {})
+        except BadInput as error:  # it lists the sheets with rows, if there are several
+            yield f"{error.what}. Only {format.sheet} is read: to add another, save it as a file."
+
+
+def _first_names(names: Sequence[str]) -> str:
+    """The first few names, and the number of the others."""
+    more = len(names) - _MOST_NAMES
+    return ", ".join(names[:_MOST_NAMES]) + (f" and {more:,} more" if more > 0 else "")
