@@ -77,9 +77,20 @@ def _thresholds(condition: str) -> Iterator[tuple[str, float]]:
                     ast.Name(name)
                     | ast.Attribute(attr=name)
                     | ast.Subscript(slice=ast.Constant(str() as name)),
-                    ast.Constant(int() | float() as threshold),
-                ):
+                    other,
+                ) if (threshold := _constant(other)) is not None:
                     yield name, threshold
+
+
+def _constant(node: ast.expr) -> float | None:
+    """The value of a number or of a product of numbers."""
+    match node:
+        case ast.Constant(int() | float() as number):
+            return number
+        case ast.BinOp(left, ast.Mult(), right):
+            a, b = _constant(left), _constant(right)
+            return None if a is None or b is None else a * b
+    return None
 
 
 def _about(version: ModelVersion, now: int) -> Facts:

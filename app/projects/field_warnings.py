@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +21,8 @@ _EFFECTS_OF_BLANK = {
     "dry_run": "the rule really acts",
     "rollout": "a new version answers all requests at once",
 }
-_LONG_PERIODS = frozenset({"budget_window", "retention", "window"})
-"""The fields in which 6m is more likely to mean months than minutes."""
+_LONG_PERIODS = frozenset({"budget_window", "cool_down", "retention", "window", "within"})
+"""The fields in which 6m may well mean months instead of minutes."""
 _CRON_SIZES = (60, 24, 31, 12, 7)
 _NEEDS: Mapping[tuple[str, str], tuple[str, Callable[[Mapping[str, Any]], object]]] = {
     ("Rule", "alias"): ("then: promote", lambda spec: spec["then"] == "promote"),
@@ -58,12 +59,13 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
         elif used is not None or document.is_blank("spec", *path):
             effect = _effect_of_blank(resource, path)
             yield path, f"is blank, so {effect}. Give it a value, or remove the field."
-    for name in sorted(_LONG_PERIODS & spec.keys()):
-        if match := re.fullmatch(r"(\d+) ?m", str(spec[name])):
-            yield (
-                (name,),
-                f"is in minutes. Write {match[1]}min, or {30 * int(match[1])}d for months.",
-            )
+    if spec.get("only_if") == "" and spec.keys() < resource.spec.keys():  # exports have all fields
+        yield ("only_if",), f"is blank, so {_EFFECTS_OF_BLANK['only_if']}. Remove the field."
+    yield from _minutes_or_months(spec)
+    for name in ("alias", "version"):
+        alias = str(spec.get(name)).removeprefix("@")
+        if alias != "champion" and get_close_matches(alias.lower(), ["champion"], cutoff=0.87):
+            yield (name,), f"names the alias {alias!r}. Did you mean champion?"
     for part, size in zip(str(spec.get("cron")).split(), _CRON_SIZES, strict=False):
         if (step := re.fullmatch(r"\*/(\d+)", part)) and int(step[1]) > size:
             yield ("cron",), f"has {part}, which acts like */{size}: a step cannot leave its field."
@@ -78,6 +80,14 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
             is_default = resource.spec[name] == SPECS[kind].model_fields[name].default
             if not is_default:
                 yield (name,), f"has no effect without {needed}."
+
+
+def _minutes_or_months(value: Any, path: FieldPath = ()) -> Iterator[tuple[FieldPath, str]]:
+    if isinstance(value, dict | list):
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _minutes_or_months(item, (*path, key))
+    elif path[-1] in _LONG_PERIODS and (match := re.fullmatch(r"(\d+) ?m", str(value))):
+        yield path, f"is in minutes. Write {match[1]}min, or {30 * int(match[1])}d for months."
 
 
 def _effect_of_blank(resource: Resource, path: FieldPath) -> str:

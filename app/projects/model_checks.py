@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
@@ -13,7 +14,7 @@ from tondo.app.projects.source_lines import location_prefix
 from tondo.app.projects.training_settings import read_settings
 from tondo.features.checks import how_to_write, is_round_in_another_unit
 from tondo.features.definitions import Source
-from tondo.features.durations import duration
+from tondo.features.durations import SECOND, duration, is_duration
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
@@ -61,8 +62,12 @@ def unit_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) 
 
 def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:
     lengths = {name: getattr(model.split, name, None) for name in ("train", "validate", "test")}
-    for name, length in {**lengths, "half_life": model.half_life}.items():
-        if type(length) is int and is_round_in_another_unit(length):
+    lengths |= {"half_life": model.half_life, "expires_after": model.expires_after}
+    for name, value in lengths.items():
+        if not isinstance(value, int | float) or is_duration(value) or not math.isfinite(value):
+            continue
+        length = int(value)
+        if 0 < length < SECOND or is_round_in_another_unit(length):
             yield (
                 f"{address}: {name} is only {duration(length)}, because a bare number such as "
                 f"{length} means microseconds. {how_to_write(length)}"

@@ -22,8 +22,16 @@ def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
                 warnings += _collisions(file, _entries(node.value, variables))
             elif isinstance(node, ast.DictComp):
                 warnings += _unused_loops(file, node)
-        if isinstance(statement, ast.Assign):
-            variables[ast.unparse(statement.targets[0])] = _entries(statement.value, variables)
+        match statement:
+            case ast.Assign([ast.Subscript(ast.Name(name), ast.Constant() as key)], value):
+                if name not in _names(value):  # otherwise it refines the entry on purpose
+                    variables[name] = [*variables.get(name, ()), (key, value)]
+            case ast.AugAssign(ast.Name(name), ast.BitOr(), value) | ast.Expr(
+                ast.Call(ast.Attribute(ast.Name(name), "update"), [value])
+            ):
+                variables[name] = [*variables.get(name, ()), *_entries(value, variables)]
+            case ast.Assign([target, *_], value):
+                variables[ast.unparse(target)] = _entries(value, variables)
     return list(dict.fromkeys(warnings))
 
 

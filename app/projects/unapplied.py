@@ -91,10 +91,10 @@ def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unappl
             elif name or file not in imported:
                 hint = MOVE_MODEL if kind == FAMILY else how
                 yield Unapplied(file, call.lineno, kind, name, hint)
+    read = {file for file in files if file.suffix.lower() in YAML and file.parent == directory}
     for file in files:
-        is_read = file.suffix.lower() in YAML and file.parent == directory
-        if not (is_read or file in trees or file.name.lower().endswith(_NEVER_RESOURCES)):
-            yield from _resources(file, directory)
+        if not (file in read or file in trees or file.name.lower().endswith(_NEVER_RESOURCES)):
+            yield from _resources(file, directory, read)
 
 
 def in_file(file: Path) -> Iterator[Unapplied]:
@@ -142,9 +142,15 @@ def _files(directory: Path) -> Iterator[Path]:
     for parent, folders, names in os.walk(directory):
         folders[:] = sorted(name for name in folders if _is_searched(Path(parent, name)))
         for name in sorted(names):
-            is_test = name.startswith("test_") or name.endswith(("_test.py", "conftest.py"))
-            if not (is_test or name.startswith(".")):
+            if not (name.startswith(".") or _is_test(Path(parent, name))):
                 yield Path(parent, name)
+
+
+def _is_test(file: Path) -> bool:
+    """Whether pytest would find tests in it; ab_test.py may well define a view instead."""
+    if file.name.endswith("_test.py"):
+        return "def test" in _text(file)
+    return file.match("test_*.py") or file.name == "conftest.py"
 
 
 def _is_searched(folder: Path) -> bool:
@@ -185,10 +191,19 @@ def _imported(trees: Mapping[Path, ast.Module], executed: Collection[Path]) -> s
     reached, new = set[Path](), trees.keys() & executed
     while new:
         reached |= new
-        names = {part for file in new for name in _imports(trees[file]) for part in name.split(".")}
-        new = {f for f in trees if (f.parent.name if f.stem == "__init__" else f.stem) in names}
+        paths = {path for file in new for path in _import_paths(file, trees[file])}
+        new = {
+            f for f in trees if (f.parent if f.stem == "__init__" else f.with_suffix("")) in paths
+        }
         new -= reached
     return reached
+
+
+def _import_paths(file: Path, tree: ast.Module) -> Iterator[Path]:
+    """Where the modules and packages that a file imports may be, without their suffix."""
+    for parts in (name.split(".") for name in _imports(tree)):
+        for length in range(1, len(parts) + 1):
+            yield from (folder.joinpath(*parts[:length]) for folder in file.parents)
 
 
 def _constructors(tree: ast.Module) -> dict[str, str]:
@@ -247,7 +262,8 @@ def _name(call: ast.Call) -> str:
     return str(values[0].value) if values and isinstance(values[0], ast.Constant) else ""
 
 
-def _resources(file: Path, directory: Path) -> Iterator[Unapplied]:
+def _resources(file: Path, directory: Path, read: Iterable[Path]) -> Iterator[Unapplied]:
+    """The resources in a file that is not among those that are ``read``."""
     text = _text(file)
     if not _RESOURCE.search(text):
         return
@@ -260,8 +276,14 @@ def _resources(file: Path, directory: Path) -> Iterator[Unapplied]:
     except BadInput:
         yield Unapplied(file, 0, "content", "", hint)
         return
+    applied = {d.address: d.data for each in read for d in read_documents(_text(each), str(each))}
     for document in (each for each in documents if each.address):
         kind, _, name = document.address.partition("/")
-        if is_misnamed:  # without a name, it is reported even if another file defines it too
-            kind, name = document.address, ""
-        yield Unapplied(file, document.node.start_mark.line + 1, kind, name, hint)
+        line = document.node.start_mark.line + 1
+        # Without a name, it is reported even if another file defines it too.
+        if is_misnamed:
+            yield Unapplied(file, line, document.address, "", hint)
+        elif applied.get(document.address, document.data) != document.data:
+            yield Unapplied(file, line, document.address, "", _OTHER_VERSION)
+        else:
+            yield Unapplied(file, line, kind, name, hint)

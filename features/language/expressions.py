@@ -51,6 +51,9 @@ _METHOD_HINTS = {
     ),
     **dict.fromkeys(("str", "dt"), "Call the method directly, as in col('x').lower() or .hour()."),
     **dict.fromkeys(("when", "then", "otherwise"), "Write when(…).then(…).otherwise(…)."),
+    **{
+        unit: f"Divide a difference of times by {unit}(1)." for unit in ("days", "hours", "seconds")
+    },
     "alias": "A feature is named by its key in features={…}.",
     "astype": "Use cast(), as in cast(float).",
     "between": "Write (col('x') >= low) & (col('x') <= high).",

@@ -43,7 +43,8 @@ def empty_feature_remarks(plan: ServicePlan, joined: Path) -> list[str]:
         return ["The result has no rows."]
     return [
         f"{listed(list(empty.values()))} empty in every row. Check that the rows have the keys of "
-        "the events, and that their times are neither before the data nor long after it."
+        "the events, that their times are neither before the data nor long after it, and that "
+        "some event passes the features' conditions."
     ]
 
 

@@ -18,6 +18,7 @@ from tests.unit.test_app_unapplied import MODEL, MONITOR, add, resource
 from tondo.app.api.application import build_app
 from tondo.app.platform.compose import open_platform
 from tondo.app.projects.loading import load_paths
+from tondo.app.projects.repeated_keys import repeated_key_warnings
 from tondo.app.projects.unused_statements import unused_statement_warnings
 from tondo.features import BadInput
 from tondo.training.gallery import ModelVersion
@@ -109,14 +110,18 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
         ("when: version, only_if: 0 < 92.5 <= champion.metrics.f1", "write 0.925."),
         ("when: version, only_if: metrics.auc * 100 > 80 and metrics.rmse < 80", None),
         ("when: version, only_if: age > 604800", "age is in days"),
+        ("when: version, only_if: age > 30 * 86400", "age is in days"),
+        ("when: version, only_if: ''", "has no condition"),
+        ("when: version, then: promote, alias: champoin", "Did you mean champion?"),
+        ("when: version, cool_down: 1m", "30d for months"),
         ("when: schedule, cron: '*/90 * * * *'", "acts like */60"),
         ("when: schedule, cron: '*/30 * * * *'", None),
     ],
 )
-def test_numbers_beyond_their_range_get_a_warning(
+def test_likely_mistakes_in_rules_get_a_warning(
     shop: Path, fields: str, warning: str | None
 ) -> None:
-    """Percentages where a metric is a fraction, and cron steps that exceed their field."""
+    """Wrong units, blank conditions, misspelled aliases, and cron steps beyond their field."""
     add(shop, "rule.yaml", resource("Rule", f"{{given: shop.fraud, {fields}}}"))
     warnings = python_api.open().plan(shop)["warnings"]
     assert [warning in each for each in warnings] == ([True] if warning else [])
@@ -139,11 +144,14 @@ def test_numbers_that_may_be_in_another_unit(
     assert [warning in each for each in load_paths([shop])[2]] == [True]
 
 
-def test_a_half_life_in_milliseconds_gets_a_warning(shop: Path) -> None:
+@pytest.mark.parametrize(
+    "length", ["half_life=180 * 86_400_000", "expires_after=180 * 86_400", "expires_after=180"]
+)
+def test_a_models_length_without_a_unit_gets_a_warning(shop: Path, length: str) -> None:
     """The hint has the duration that was meant."""
-    model = SLOW.format("spine=Spine('lake.t', label='y', time='at'), half_life=180 * 86_400_000")
+    model = SLOW.format(f"spine=Spine('lake.t', label='y', time='at'), {length}")
     add(shop, "models/slow/model.py", f"{MODEL.splitlines()[0]}\nMODEL = {model}")
-    assert ["Write days(180)" in each for each in load_paths([shop])[2]] == [True]
+    assert ["(180)" in each for each in load_paths([shop])[2]] == [True]
 
 
 def test_applying_one_file_names_what_it_no_longer_defines(shop: Path) -> None:
@@ -174,3 +182,29 @@ def test_a_discarded_window_gets_a_warning(shop: Path) -> None:
     """The feature would count all history."""
     add(shop, "definitions.py", "import tondo.features as f\nn = f.count()\nn.over(f.days(7))")
     assert ["over() returns a changed copy" in each for each in load_paths([shop])[2]] == [True]
+
+
+@pytest.mark.parametrize("name", ["features.py", "ab_test.py", "old/definitions.py", "col.py"])
+def test_an_edited_copy_of_the_definitions_is_reported(shop: Path, name: str) -> None:
+    """Also if its name occurs in an import, or looks like that of a test."""
+    code = (shop / "definitions.py").read_text().replace("from features", "from tondo.features")
+    (shop / "definitions.py").write_text(code)
+    shutil.rmtree(shop / "models")
+    add(shop, name, code.replace("count_3h", "count_recent"))
+    assert any(name in each and "not applied" in each for each in load_paths([shop])[2])
+
+
+def test_a_resource_in_a_subfolder_is_reported_if_it_differs(shop: Path) -> None:
+    """An equal copy loses nothing."""
+    add(shop, "x.yaml", resource("Monitor", "{family: shop.fraud}"))
+    add(shop, "dev/x.yaml", resource("Monitor", "{family: shop.fraud}"))
+    add(shop, "prod/x.yaml", resource("Monitor", "{family: shop.fraud, window: 7d}"))
+    assert ["prod/x.yaml" in each for each in load_paths([shop])[2]] == [True]
+
+
+@pytest.mark.parametrize("change", ["d['n'] = 2", "d.update({'n': 2})", "d |= {'n': 2}"])
+def test_a_feature_that_a_later_statement_replaces_is_reported(change: str) -> None:
+    """Another key is not."""
+    for key, expected in (("n", 1), ("m", 0)):
+        tree = ast.parse(f"d = {{{key!r}: 1}}\n{change}\nFeatureView(features=d)")
+        assert len(repeated_key_warnings(Path("x.py"), tree)) == expected

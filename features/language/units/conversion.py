@@ -155,6 +155,7 @@ class Units:
             )
             return UNKNOWN
         if isinstance(expr, DurationLit):
+            self._current.check_duration(expr)
             return Quantity(Kind.LENGTH, expr.unit, is_duration=True)
         if isinstance(expr, Lit):
             return TIME if expr.dtype == "time" else CONSTANT

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from tondo.features.durations import DAY, MILLISECOND, MINUTE, SECOND, duration, is_multiple
 from tondo.features.errors import DefinitionError
-from tondo.features.language.expressions import Col, Expr, Lit
+from tondo.features.language.expressions import Col, DurationLit, Expr, Lit
 from tondo.features.language.units.names import unit_in_name, unit_name
 from tondo.features.language.units.quantities import Kind, says_microseconds
 from tondo.features.language.units.terms import Term, number_in
@@ -49,6 +49,21 @@ class Findings:
             f"combines a duration with {_other_operand(terms)} whose unit is not clear. Its values "
             f"are wrong unless that is in microseconds. {_unit_hint(terms)}"
         )
+
+    def check_duration(self, constant: DurationLit) -> None:
+        """Warns about ``hours(3) + 1800``, in which the plain number counts as microseconds."""
+        if not isinstance(constant.value, int | float) or not math.isfinite(constant.value):
+            return
+        length = abs(constant.value * constant.unit)
+        minutes = round(length / MINUTE)
+        offset = round(abs(length - minutes * MINUTE), 1)
+        # One microsecond makes a bound exclusive, and tenths of a second are meant as they are.
+        if minutes and 1 < offset < 3 * SECOND and not offset % 1 and offset % (SECOND // 10):
+            self.warn(
+                f"has a duration that is {offset:,.0f} microseconds off "
+                f"{duration(minutes * MINUTE)}. If you added a plain number, give it a unit, as "
+                f"in seconds({offset:.0f})."
+            )
 
     def check_logarithm(self, argument: Term) -> None:
         """Warns if a duration loses its unit in a logarithm."""
