@@ -14,6 +14,7 @@ from tondo.features.dtypes import SCALARS, DType
 from tondo.features.reading.files import DataFile, undamaged
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import flattened, nested_column, top_columns
+from tondo.features.reading.pandas_periods import periods_as_text, with_period_texts
 from tondo.features.reading.piece import PIECE_ROWS, Piece, Reader, row_ranges
 
 
@@ -37,7 +38,7 @@ class ParquetRows(Reader):
             instants = frozenset() if str(metadata.created_by).startswith("impala") else int96
             fields = [
                 pa.field(field.name, SCALARS["time"]) if field.name in instants else field
-                for field in parquet.schema_arrow
+                for field in with_period_texts(parquet.schema_arrow)
             ]
             return cls(file, *flattened(pa.schema(fields)), metadata.num_rows, instants)
 
@@ -48,7 +49,8 @@ class ParquetRows(Reader):
             first = 1
             for batch in parquet.iter_batches(PIECE_ROWS, row_groups=groups, columns=top):
                 batch.validate(full=True)  # text may have bytes that are none
-                columns = {name: self._column(batch, name) for name in names}
+                rows = periods_as_text(batch)
+                columns = {name: self._column(rows, name) for name in names}
                 yield Piece(columns, batch.num_rows, first)
                 first += batch.num_rows
 
@@ -72,7 +74,7 @@ class ArrowRows(Reader):
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> ArrowRows:
         """Reads the file's schema."""
         with ExitStack() as stack:
-            return cls(file, *flattened(_arrow(file, stack).schema.remove_metadata()))
+            return cls(file, *flattened(with_period_texts(_arrow(file, stack).schema)))
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """The rows with these columns."""
@@ -83,7 +85,7 @@ class ArrowRows(Reader):
             for batch in batches:
                 batch.validate(full=True)  # offsets that point anywhere would end the process
                 for start in range(0, batch.num_rows, PIECE_ROWS):
-                    some = batch.slice(start, PIECE_ROWS)
+                    some = periods_as_text(batch.slice(start, PIECE_ROWS))
                     yield Piece({n: nested_column(some, n) for n in names}, some.num_rows, first)
                     first += some.num_rows
 

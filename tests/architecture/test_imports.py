@@ -37,6 +37,7 @@ ONLY_HERE_MAY = {
     "features/outside/delta": {"deltalake"},
     "features/outside/iceberg": {"pyiceberg"},
     "features/outside/query": {"adbc_driver_manager"},
+    "features/reading/pandas_periods": {"pandas"},
     "features/reading/table_formats": {"pyiceberg"},
     "features/reading/workbook": {"python_calamine"},
     "features/language/zones": {"tzdata"},

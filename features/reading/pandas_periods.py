@@ -1,0 +1,39 @@
+"""Reads pandas' periods as text such as 2025-03. Files store them as integers that mislead."""
+
+from __future__ import annotations
+
+import json
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+_EXTENSION = "pandas.period"
+
+
+def with_period_texts(schema: pa.Schema) -> pa.Schema:
+    """The schema with text in place of periods."""
+    return pa.schema([pa.field(f.name, pa.string()) if _frequency(f) else f for f in schema])
+
+
+def periods_as_text(batch: pa.RecordBatch) -> pa.RecordBatch:
+    """The rows with text in place of periods."""
+    for index, field in enumerate(batch.schema):
+        if frequency := _frequency(field):
+            import pandas as pd
+
+            column = batch.column(index)
+            ordinals = pc.dictionary_encode(getattr(column, "storage", column))
+            periods = (pd.Period(ordinal=n, freq=frequency) for n in ordinals.dictionary.tolist())
+            texts = pa.array(map(str, periods), pa.string()).take(ordinals.indices)
+            batch = batch.set_column(index, field.name, texts)
+    return batch
+
+
+def _frequency(field: pa.Field) -> str | None:
+    if getattr(field.type, "extension_name", "") == _EXTENSION:
+        return str(field.type.freq)
+    # Until pandas has registered its types in this process, only the metadata shows them.
+    metadata = field.metadata or {}
+    if metadata.get(b"ARROW:extension:name") == _EXTENSION.encode():
+        return str(json.loads(metadata[b"ARROW:extension:metadata"])["freq"])
+    return None
