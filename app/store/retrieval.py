@@ -15,11 +15,12 @@ from tondo.app.store.origins import Origin, record_origin
 from tondo.app.times import written
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
+from tondo.features.naming import did_you_mean, is_lake_table
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.dated_spine import Dates, write_dated_spine
-from tondo.features.offline.empty_features import empty_feature_remarks
+from tondo.features.offline.empty_features import empty_feature_remarks, result_batches
 from tondo.features.offline.join import snapshots_as_of
+from tondo.features.offline.key_spellings import key_spelling_remarks
 from tondo.features.offline.label_remarks import label_remarks
 from tondo.features.offline.labels import Label, with_label, write_labelled
 from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
@@ -208,6 +209,13 @@ def _remarks_on(
     snapshots: Mapping[str, int],
 ) -> Iterator[str]:
     """What could mislead about the result of a join."""
+    if options.as_of is not None:
+        empty = [table for table, id in snapshots.items() if not id and is_lake_table(table)]
+        yield from (f"{table} was not loaded yet at {written(options.as_of)}." for table in empty)
+    texts = [name for name, dtype in plan.key_columns.items() if dtype == "str"]
+    if texts and not isinstance(options.spine, Dates):
+        keys = (batch.select(texts) for batch in result_batches(joined, texts))
+        yield from key_spelling_remarks(keys, "the spine")
     if isinstance(options.spine, Dates) and all(v.view.source.has_facts for v in plan.views):
         yield (
             "These sources have no event times, so every entity of their first load has a row at "

@@ -1,20 +1,23 @@
-"""Finds columns of an external table that have values only for a part of its history.
+"""Finds columns that have values only for a part of their history.
 
-A table format or a database fills in nulls when a writer adds, drops or renames a column, so only
-the times of the nulls show what happened.
+A table format, a database or an export fills in nulls when a writer adds, drops or renames a
+column, so only the times of the nulls show what happened.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import groupby
 
 import numpy as np
 import numpy.typing as npt
+import pyarrow as pa
 
 from tondo.features.algebra.view import micros
 from tondo.features.durations import DAY
-from tondo.features.offline.load_review import rows_text
+from tondo.features.offline.load_review import Reader, rows_text
+from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.upkeep import day_of
 from tondo.features.outside.table import OutsideTable
 
@@ -25,23 +28,47 @@ _CHANCE = 0.001
 def column_period_remarks(
     table: OutsideTable, snapshot: int, columns: Sequence[str]
 ) -> Iterator[str]:
-    """Remarks on columns that begin late, end early or are empty. Reads only those with nulls."""
+    """Remarks on the periods in which columns are empty. Reads only those with nulls."""
     nulls = table.null_counts(snapshot, columns).nulls if columns else Counter()
-    values_by_day = {name: Counter[int]() for name in columns if nulls[name]}
-    if not values_by_day:
+    names, time = [name for name in columns if nulls[name]], table.source.event_time
+    if not names:
         return
-    rows_by_day, time = Counter[int](), table.source.event_time
-    for rows in table.pieces(snapshot, [time, *values_by_day]):
-        days = micros(rows[time]) // DAY
-        rows_by_day.update(_counts(days))
-        for name, counts in values_by_day.items():
-            counts.update(_counts(days[rows[name].is_valid().to_numpy()]))
-    for name, counts in values_by_day.items():
-        for period in _empty_periods(rows_by_day, counts):
+    rows_by_day, values = _count_by_day(table.pieces(snapshot, [time, *names]), time, names)
+    for name, counts in values.items():
+        for period in _empty_periods(rows_by_day, counts) if counts else ["in any row"]:
             yield (
                 f"{table.address} has no value in {name!r} {period}, so features skip those rows. "
                 "If the column was renamed, fill it from the other one in that table"
             )
+
+
+def load_period_remarks(read: Reader, time: str, stored: NullCounts) -> Iterator[str]:
+    """The same for the rows of a load; ``stored`` counts the nulls of the table with them."""
+    names = [name for name in +stored.nulls if name != time]
+    if not names:
+        return
+    rows_by_day, values = _count_by_day(read([time, *names]), time, names)
+    loaded = rows_by_day.total()
+    for name, counts in values.items():
+        periods = list(_empty_periods(rows_by_day, counts)) if counts else []
+        if not counts and stored.rows > loaded > 1:
+            earlier_null_rate = (stored.nulls[name] - loaded) / (stored.rows - loaded)
+            periods = ["at all, unlike the stored rows"] * (earlier_null_rate**loaded < _CHANCE)
+        for period in periods:
+            yield f"these rows have no value in {name!r} {period}, so its features skip them"
+
+
+def _count_by_day(
+    pieces: Iterable[pa.Table], time: str, columns: Sequence[str]
+) -> tuple[Counter[int], dict[str, Counter[int]]]:
+    """The number of rows on each day, and that of each column's values."""
+    rows_by_day, values_by_day = Counter[int](), {name: Counter[int]() for name in columns}
+    for rows in pieces:
+        days = micros(rows[time]) // DAY
+        rows_by_day.update(_counts(days))
+        for name, counts in values_by_day.items():
+            counts.update(_counts(days[rows[name].is_valid().to_numpy()]))
+    return rows_by_day, values_by_day
 
 
 def _counts(days: npt.NDArray[np.int64]) -> dict[int, int]:
@@ -50,13 +77,24 @@ def _counts(days: npt.NDArray[np.int64]) -> dict[int, int]:
 
 
 def _empty_periods(rows_by_day: Counter[int], values_by_day: Counter[int]) -> Iterator[str]:
-    if not values_by_day:
-        yield "in any row"
-        return
+    """The empty periods at either end, and the largest in between, unless chance explains them."""
     first, last = min(values_by_day), max(values_by_day)
-    before = sum(count for day, count in rows_by_day.items() if day < first)
-    after = sum(count for day, count in rows_by_day.items() if day > last)
-    null_rate = 1 - values_by_day.total() / (rows_by_day.total() - before - after)
+
+    def rows_in(days: Iterable[int]) -> int:
+        return sum(rows_by_day[day] for day in days)
+
+    before = rows_in(day for day in rows_by_day if day < first)
+    after = rows_in(day for day in rows_by_day if day > last)
+    between = sorted(day for day in rows_by_day if first <= day <= last)
+    null_rate = 1 - values_by_day.total() / rows_in(between)
     for side, day, count in (("before", first, before), ("after", last, after)):
         if count > 1 and null_rate**count < _CHANCE:
             yield f"{side} {day_of(day * DAY)} ({rows_text(count)})"
+    runs = groupby(between, key=lambda day: day in values_by_day)
+    gaps = [list(days) for has_values, days in runs if not has_values]
+    largest = max(gaps, key=rows_in, default=[])
+    # A gap could have begun after any day with a value.
+    if largest and len(values_by_day) * null_rate ** rows_in(largest) < _CHANCE:
+        others = f", or in {len(gaps) - 1:,} smaller gaps" if gaps[1:] else ""
+        start, end = day_of(largest[0] * DAY), day_of(largest[-1] * DAY)
+        yield f"from {start} to {end} ({rows_text(rows_in(largest))}){others}"

@@ -102,11 +102,16 @@ def reload_remarks(
         yield f"these rows were added to the earlier ones, which still count. {hint}"
 
 
+def count_copies(read: Reader, source: Source) -> int:
+    """How many rows equal an earlier one in all columns of the source."""
+    columns = [*source.given_columns]
+    digests = _joined([_digests(piece, source, columns) for piece in read(columns)])
+    return len(digests) - len(np.unique(digests))
+
+
 def overlap_remarks(new: Reader, source: Source) -> Iterator[str]:
     """A remark if a load of several files without ids has equal rows, as overlapping exports do."""
-    columns = [*source.given_columns]
-    digests = _joined([_digests(piece, source, columns) for piece in new(columns)])
-    if copies := len(digests) - len(np.unique(digests)):
+    if copies := count_copies(new, source):
         yield (
             f"these files have {rows_text(copies)} equal to another in all columns of "
             f"{source.name}, and every copy counts. If the files overlap, name what identifies a "

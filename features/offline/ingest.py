@@ -497,11 +497,12 @@ def replace_range(
     screen = Screen(source, now + future_tolerance, future_tolerance, first=True)
     time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
     lacking = _lacking_columns(lake, intake)
+    counted = [*dict.fromkeys([*lacking, *source.given_columns])]
     old_days, new_days = Counter[int](), Counter[int]()
     old_values, new_values, old_rows = Counter[str](), Counter[str](), 0
-    for piece in table.pieces(table.latest(), [*dict.fromkeys([time, *lacking])], old):
+    for piece in table.pieces(table.latest(), [*dict.fromkeys([time, *counted])], old):
         old_days.update(rows_by_day([piece[time]]))
-        old_values.update(value_counts(piece, lacking))
+        old_values.update(value_counts(piece, counted))
         old_rows += piece.num_rows
     format = (format or Format()).over(source.format)
     about_day = tuple(utc_day_remarks(span, format.zone))
@@ -511,7 +512,7 @@ def replace_range(
         rivals = []
         for rows in _within(source, span, typed_pieces(intake, screen, progress), about_day):
             new_days.update(rows_by_day([rows[time]]))
-            new_values.update(value_counts(rows, lacking))
+            new_values.update(value_counts(rows, counted))
             if source.event_id:
                 rivals.append(rows.filter(pa.array(is_elsewhere(rows))))
                 screen.counts["elsewhere"] += rivals[-1].num_rows
@@ -525,7 +526,8 @@ def replace_range(
         if not source.has_facts:
             refuse_emptying(old_days, new_days, (each[time] for each in screen.dead), reasons)
         if new_days:  # otherwise whole rows are removed on purpose
-            refuse_erasing(source, old_values, new_values, readers or {})
+            at_risk = {name: who for name, who in (readers or {}).items() if name in lacking}
+            refuse_erasing(source, old_values, new_values, at_risk)
         if source.event_id:
             refuse_reviving(table, source, old, span, is_elsewhere, rivals)
 
@@ -540,7 +542,7 @@ def replace_range(
         *report.remarks,
         *about_day,
         *(() if source.has_facts else losses(source.table, old_days, new_days)),
-        *(erased_values(source.table, old_values, new_values) if new_days else ()),
+        *(erased_values(source.table, old_values, new_values, lacking) if new_days else ()),
         *_elsewhere(source, screen.counts["elsewhere"]),
     )
     return replace(report, replaced=result.removed, remarks=remarks)

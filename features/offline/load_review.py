@@ -9,7 +9,6 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from tondo.features.algebra.fact_rows import fact_id
 from tondo.features.algebra.view import counting, in_time, late, typed_columns
@@ -17,6 +16,7 @@ from tondo.features.definitions import FeatureView
 from tondo.features.durations import duration
 from tondo.features.facts import HELD_SINCE
 from tondo.features.offline.events import grouped
+from tondo.features.offline.key_spellings import key_spelling_remarks
 from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete, row_digests
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.sources import Source
@@ -62,8 +62,7 @@ def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterat
             count = sum(int((~complete(rows, keys)).sum()) for rows in read(keys))
             if count:
                 yield f"features do not count {rows_text(count)} without {' or '.join(keys)}"
-    keys_of_views = (key for view in views for key in view.entity.keys)
-    yield from float_key_remarks(read, source, [*source.id_columns, *keys_of_views])
+    yield from key_remarks(read, source, views, "this load")
     if source.id_columns:
         timely = partial(read_in_time, read, source)
         yield from conflict_remark(
@@ -76,17 +75,13 @@ def review(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterat
     yield from dict.fromkeys(text for view in views for text in tie_remarks(read, source, view))
 
 
-def float_key_remarks(read: Reader, source: Source, names: Sequence[str]) -> Iterator[str]:
-    """Remarks on text keys and ids such as ``7.0``, which pandas writes for integers with gaps."""
-    for name in dict.fromkeys(names):
-        if source.columns.get(name) != "str":
-            continue
-        matches = (pc.match_substring_regex(rows[name], r"^\d+\.0$") for rows in read([name]))
-        if count := sum(pc.sum(each, min_count=0).as_py() for each in matches):
-            yield (
-                f"{name} is text, but is written like 7.0 in {rows_text(count)}, which does not "
-                "match 7. If it should, export it as integers and load the rows with --replace"
-            )
+def key_remarks(
+    read: Reader, source: Source, views: Sequence[FeatureView], where: str
+) -> Iterator[str]:
+    """Remarks on how the text keys and ids of some rows are written."""
+    keys = dict.fromkeys([*source.id_columns, *(key for v in views for key in v.entity.keys)])
+    if texts := [name for name in keys if source.columns.get(name) == "str"]:
+        yield from key_spelling_remarks((rows.select(texts) for rows in read(texts)), where)
 
 
 def late_remarks(read: Reader, source: Source) -> Iterator[str]:

@@ -63,7 +63,7 @@ def refuse_erasing(
 ) -> None:
     """Raises BadInput if the new rows have no values in place of those that other sources read.
 
-    ``old`` and ``new`` count the values in the columns that the files lack.
+    ``old`` and ``new`` count the values by column; ``readers`` has those that the files lack.
     """
     erased = [name for name in +old if not new[name] and name in readers]
     if not erased:
@@ -78,9 +78,11 @@ def refuse_erasing(
     )
 
 
-def erased_values(table: str, old: Counter[str], new: Counter[str]) -> Iterator[str]:
-    """Remarks on the columns that files lack, and that have fewer values after a replacement."""
-    for name in old - new:
+def erased_values(
+    table: str, old: Counter[str], new: Counter[str], lacking: Sequence[str]
+) -> Iterator[str]:
+    """Remarks on columns that lose values because files are ``lacking`` them, or lose all."""
+    for name in (name for name in old - new if name in lacking or not new[name]):
         yield (
             f"{table} now has fewer values in {name!r}, which new rows lack: {new[name]:,} instead "
             f"of {old[name]:,} in the replaced range"

@@ -17,6 +17,7 @@ from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.features.joined import join_plan
 from tondo.features.offline.bad_value_remarks import error_remarks, view_causes
 from tondo.features.offline.column_history import missing_history
+from tondo.features.offline.comparison import count_copies
 from tondo.features.offline.events import events_of
 from tondo.features.offline.joined_events import JoinedEvents
 from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete
@@ -25,6 +26,7 @@ from tondo.features.offline.load_review import (
     Reader,
     column_digests,
     conflicts_in,
+    key_remarks,
     late_remarks,
     read_in_time,
     rows_text,
@@ -53,11 +55,23 @@ def stored_remarks(
             yield from _conflict_remarks(read, source, readers)
             yield from before_image_remarks(read, source, readers)
             yield from dict.fromkeys(text for v in readers for text in tie_remarks(read, source, v))
-            if source.at is not None:  # loads and streams report their own late rows
-                yield from (f"{source.table}: {text}" for text in late_remarks(read, source))
+            if source.at is not None:
+                yield from _external_remarks(read, source, readers)
         except (BadInput, Conflict, NotFound, Unavailable) as error:
             # A table outside may have changed meanwhile, or have bad rows that were not needed.
             yield f"the rows of {source.name} could not be checked: {error.what}"
+
+
+def _external_remarks(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
+    """What a load would have said about the rows of an external table."""
+    yield from (f"{source.table}: {text}" for text in late_remarks(read, source))
+    yield from key_remarks(read, source, views, source.table)
+    if not source.id_columns and (copies := count_copies(read, source)):
+        yield (
+            f"{source.table} has {rows_text(copies)} equal to another in all columns of "
+            f"{source.name}, and every copy counts. If they were written twice, remove them there, "
+            "or name what identifies a row with event_id= in the source"
+        )
 
 
 def _read(

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -259,8 +260,79 @@ def test_a_repeated_json_key_is_ignored_if_it_is_not_loaded(project: Project) ->
     assert "line 1: an object has two values for 'n'" in project.load(row % ("n", "n") * 2).err
 
 
-def test_text_keys_that_were_written_as_floats_get_a_remark(project: Project) -> None:
-    """Other keys with a dot do not."""
+def monthly_rows(change: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """A row for most days of three months, with the change applied to February."""
+    return [
+        ROWS[0] | {"at": f"2024-0{month}-{day:02}T08:00:00Z", **(change if month == 2 else {})}
+        for month in (1, 2, 3)
+        for day in range(1, 29)
+    ]
+
+
+@pytest.mark.parametrize("route", ["one load", "later load", "replace", "external"])
+@pytest.mark.parametrize(
+    ("change", "remark"),
+    [
+        ({"k": "v1.0"}, ""),
+        ({"k": "12.0"}, "k is written like 7.0"),
+        ({"k": "1.5E+12"}, "has lost digits"),
+        ({"k": "a "}, "k begins or ends with a space"),
+        ({"x": None}, "no value in 'x'"),
+    ],
+)
+def test_a_damaged_month_is_reported_however_it_arrives(
+    project: Project, route: str, change: Mapping[str, Any], remark: str
+) -> None:
+    """An ordinary month gets no remark."""
+    rows = monthly_rows(change)
+    if route == "external":
+        remarks = join_external(project, rows)
+    else:
+        project.apply(Definition().code())
+        if route != "one load":
+            project.load(monthly_rows({}) if route == "replace" else rows[:28])
+            rows = rows[28:56]
+        options = ["--replace", "2024-02-01/2024-03-01"] * (route == "replace")
+        remarks = project.load(rows, *options).err
+    assert remark in remarks
+    assert remark or not re.search("no value|Keys and ids|equal to another", remarks)
+
+
+def join_external(project: Project, *files: list[dict[str, Any]]) -> str:
+    """The remarks of a join with a folder of Parquet files."""
+    folder = project.folder / "outside"
+    folder.mkdir()
+    for number, rows in enumerate(files):
+        pq.write_table(pa.Table.from_pylist(rows), folder / f"{number}.parquet")
+    code = Definition({"table": ""}).code()
+    project.apply(code.replace("**", f"at=f.Parquet({str(folder)!r}), **"))
+    return project.join()[1]
+
+
+def test_an_external_file_that_was_written_twice_is_reported(project: Project) -> None:
+    """That happens when to_parquet runs again on a partitioned folder."""
+    assert "2 rows equal to another" in join_external(project, ROWS, ROWS)
+
+
+def test_a_replacement_that_empties_a_column_is_reported(project: Project) -> None:
+    """Also if no view reads it yet."""
     project.apply(Definition().code())
-    assert "7.0" not in project.load([ROWS[0] | {"k": "v1.0"}]).err
-    assert "written like 7.0 in 1 row" in project.load([ROWS[1] | {"k": "12.0"}]).err
+    project.load(ROWS)
+    ran = project.load([row | {"n": None} for row in ROWS], "--replace", "all")
+    assert "fewer values in 'n'" in ran.err
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "feather"])
+def test_a_spine_from_pandas(project: Project, suffix: str) -> None:
+    """Its periods keep their meaning. Padded keys, and a time before the load, get remarks."""
+    project.apply(Definition().code())
+    project.load(ROWS)
+    spine, out = project.folder / f"spine.{suffix}", project.folder / "out.csv"
+    months = pd.PeriodIndex(["2025-03", None], freq="M")
+    rows = pd.DataFrame({"k": ["a", " a"], "event_time": ROWS[0]["at"], "month": months})
+    getattr(rows, f"to_{suffix}")(spine)
+    options = ("--spine", spine, "--features", "s_v:sum", "--out", out, "--as-of", "2020-01-01")
+    remarks = project.tondo("features", "join", *options).err
+    assert "of the spine, k begins or ends with a space" in remarks
+    assert "lake.s was not loaded yet" in remarks
+    assert list(pd.read_csv(out)["month"].fillna("")) == ["2025-03", ""]
