@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
@@ -45,8 +45,12 @@ from tondo.app.platform.submitters import current_job
 from tondo.app.store.expired_rows import expired_join_remarks
 from tondo.app.store.online import not_online
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
+from tondo.features.offline.column_history import missing_spine_history
+from tondo.features.offline.column_periods import column_period_remarks
 from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.training_set import load_training_set, read_bad_values
+from tondo.features.outside.table import open_outside
+from tondo.features.plan import ServicePlan
 from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
@@ -64,6 +68,7 @@ from tondo.training.progress import Progress
 from tondo.training.promotion import Promote
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model, run_steps
+from tondo.training.spine import spine_columns
 from tondo.training.stepping import Caching
 from tondo.training.trainers.port import LateTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
@@ -223,7 +228,17 @@ class Run:
             *expired_join_remarks(self.platform, plan, joined.spine, joined.time_column, snapshots),
             *model_constant_remarks(self.model, plan, lake, folder),
             *stored_remarks((each.view for each in plan.views), lake, snapshots),
+            *self._spine_remarks(plan),
         ]
+
+    def _spine_remarks(self, plan: ServicePlan) -> Iterator[str]:
+        """Remarks on labels, keys and request fields that a part of the spine's history lacks."""
+        table, columns = self.model.spine.table, spine_columns(self.model, [plan])
+        if isinstance(table, str) or table.at is None:
+            return missing_spine_history(self.model.spine.place, columns, self.platform.lake())
+        external = open_outside(table)
+        values = [name for name in columns if name in table.columns and name != table.event_time]
+        return column_period_remarks(external, external.latest(), values)
 
     @property
     def _rows(self) -> RowSource:

@@ -14,7 +14,7 @@ from tondo.app.control.specs import reference_of
 from tondo.app.control.visibility import Visibility
 from tondo.app.errors import NotFound
 from tondo.app.platform.compose import Platform
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions import FeatureView, Source
 from tondo.features.errors import TondoError
 
 Data = dict[str, Any]
@@ -26,6 +26,7 @@ def with_history_notes(platform: Platform, resources: Sequence[Resource], planne
     It also warns of deployments that move to a version which was not compared with their last.
     """
     views = {each.name: each for each in resources if each.kind == "FeatureView"}
+    sources = {each.name: each for each in resources if each.kind == "Source"}
     changes: list[Data] = []
     tables: set[str] | None = None
     for change in planned["changes"]:
@@ -38,6 +39,8 @@ def with_history_notes(platform: Platform, resources: Sequence[Resource], planne
             elif isinstance(view, FeatureView) and view.source.at and view.source.schema:
                 with suppress(TondoError, ModuleNotFoundError):  # its readers report these
                     notes += _notes(platform, view)
+        elif change["kind"] == "Source" and change["action"] not in (CREATE, "unchanged"):
+            notes += _new_column_notes(platform, sources.get(change["name"]))
         changes.append({**change, "consequences": [*change["consequences"], *notes]})
     warnings = [*planned["warnings"], *_replacement_warnings(platform, resources)]
     return {**planned, "changes": changes, "warnings": warnings}
@@ -62,6 +65,17 @@ def _replacement_warnings(platform: Platform, resources: Sequence[Resource]) -> 
                 versions = (gallery.get(family, reference_of(s["version"])) for s in (new, old))
                 if warning := replacement_warning(*versions):
                     yield f"{deployment.address}: {warning}"
+
+
+def _new_column_notes(platform: Platform, resource: Resource | None) -> Iterator[str]:
+    """Models read labels and request fields from a table directly, without a view."""
+    source = resource and resource.definition
+    if isinstance(source, Source) and source.schema and source.table in platform.tables():
+        table = platform.lake().describe(source.table)
+        known = (*table.schema.names, source.before_image)  # rows without that flag are ordinary
+        new = [repr(name) for name in source.given_columns if name not in known]
+        if new and table.rows:
+            yield f"the {table.rows:,} stored rows of {source.table} lack {', '.join(new)}"
 
 
 def _notes(platform: Platform, view: FeatureView) -> Iterator[str]:

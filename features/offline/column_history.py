@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -38,6 +38,23 @@ def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) 
         iceberg: Any = lake
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
         yield from _Gaps(view, counts, table).remarks()
+
+
+def missing_spine_history(table: str, columns: Sequence[str], lake: Lake) -> Iterator[str]:
+    """Remarks on the columns that a model reads from a lake table, but some loads did not have."""
+    if not hasattr(lake, "null_counts") or table not in lake.tables():
+        return
+    iceberg: Any = lake
+    info = lake.describe(table)
+    stored = [name for name in columns if name in info.schema.names]
+    counts, unfilled = iceberg.null_counts(table, stored), unfilled_columns(info)
+    for name in stored:
+        if count := (counts.empty if name in unfilled else counts.absent)[name]:
+            yield (
+                f"{count:,} of the {counts.rows:,} rows of {table} were stored without the column "
+                f"{name!r}, so models get no value in it from them. To fill it, load the rows "
+                "again with --replace"
+            )
 
 
 def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:

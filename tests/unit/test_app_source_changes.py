@@ -336,3 +336,21 @@ def test_a_spine_from_pandas(project: Project, suffix: str) -> None:
     assert "of the spine, k begins or ends with a space" in remarks
     assert "lake.s was not loaded yet" in remarks
     assert list(pd.read_csv(out)["month"].fillna("")) == ["2025-03", ""]
+
+
+def test_a_renamed_column_that_only_a_model_reads_is_reported(project: Project) -> None:
+    """By the plan and by the training."""
+    rows = [row | {"id": str(n), "n": n % 7} for n, row in enumerate(monthly_rows({}))]
+    project.apply(Definition().code())
+    project.load(rows[:20])
+    (project.folder / "p/models/m").mkdir(parents=True)
+    (project.folder / "p/models/m/model.py").write_text(
+        "from tondo.training import *\nMODEL = CanvasModel('p.m', 'all', Spine('lake.s', 'at', "
+        "'qty'), RandomSplit('id', 0.2, 0.2), answer='value', rounds=2)"
+    )
+    renamed = Definition(copies={"qty": "n"}, without="n").code()
+    plan = project.apply(f"{renamed}service = f.FeatureService('all', [s_v])")
+    assert "20 stored rows of lake.s lack 'qty'" in plan
+    project.load([row | {"qty": row["n"]} for row in rows[20:]])
+    ran = project.tondo("train", "p.m", "--local")
+    assert "20 of the 84 rows of lake.s were stored without the column 'qty'" in ran.out + ran.err
