@@ -33,6 +33,13 @@ def plain(number: Any) -> Any:
     return float(number) if isinstance(number, ScaledDuration | DurationPower) else number
 
 
+def without_float_noise(length: Any) -> Any:
+    """Rounds ``hours(1) * 1.1``, which is 3960000000.0000005, so that it equals 66 minutes."""
+    if isinstance(length, float) and is_multiple(abs(length), 1):
+        return float(round(length))
+    return length
+
+
 def _with_unit(number: Any, unit: int = 1) -> Any:
     if isinstance(number, Integral):  # days(7) // 1000 is a number of milliseconds
         return Duration(int(number)) if unit == 1 else number

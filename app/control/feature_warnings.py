@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from tondo.app.control.dead_conditions import CALENDAR_PARTS, dead_conditions
 from tondo.app.control.resources import Resource
 from tondo.features.aggregations import Aggregation
-from tondo.features.definitions import Feature, FeatureView, RequestView, Source
+from tondo.features.definitions import Feature, FeatureService, FeatureView, RequestView, Source
 from tondo.features.durations import duration
 from tondo.features.expecting import Expect
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
@@ -71,6 +71,9 @@ def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
     if isinstance(definition, FeatureView):
         if definition.hop and not any(each.window for each in definition.aggregations.values()):
             yield "hop=", "a window, such as .over(days(7))"
+    elif isinstance(definition, FeatureService):
+        if definition.on_stale == "error" and definition.max_staleness is None:
+            yield "on_stale=", "max_staleness="
     elif isinstance(definition, Source) and definition.stream is None:
         if definition.lateness is not None and definition.available_at == definition.event_time:
             yield "lateness=", "available_at= or stream="

@@ -19,7 +19,7 @@ AlertKind = Literal[
 CHOICES = {"alert": get_args(AlertKind)}
 """The values of names that have only a few."""
 _IMPLAUSIBLE_AGE_DAYS = 3_600
-_FRACTIONS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
+FRACTION_METRICS = frozenset({"accuracy", "auc", "f1", "mrr", "ndcg", "recall_10", "recall_100"})
 
 
 def facts_of(
@@ -61,7 +61,7 @@ def metrics_in(condition: str) -> set[str]:
 def threshold_warnings(condition: str) -> Iterator[str]:
     """Warnings about numbers in a valid condition that seem to be in the wrong unit."""
     for name, threshold in _thresholds(condition):
-        if name in _FRACTIONS and threshold > 1:
+        if name in FRACTION_METRICS and threshold > 1:
             yield f"{name} is never above 1. For {threshold:g}%, write {threshold / 100:g}."
         elif name == "age" and threshold >= _IMPLAUSIBLE_AGE_DAYS:
             yield f"age is in days, so {threshold:,} means {threshold / 365:,.0f} years."

@@ -87,7 +87,7 @@ def load_paths(
     warnings += [line for part in loaded for line in part.warnings]
     models = [model for part in loaded for model in part.models]
     warnings += field_warnings(resources)
-    warnings += model_checks.unit_warnings(models, resources)
+    warnings += model_checks.model_warnings(models, resources)
     for schedule in (r for r in resources if r.kind == "Schedule" and r.spec["settings"]):
         warnings += model_checks.check_schedule(schedule, _scheduled_model(schedule, models))
     return resources, [each.project for each in loaded if each.whole], warnings

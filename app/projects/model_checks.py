@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from tondo.app.control.feature_warnings import feature_problems
 from tondo.app.control.resources import Resource
 from tondo.app.control.unit_warnings import UnitCheck
+from tondo.app.control.version_facts import FRACTION_METRICS
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.source_lines import location_prefix
 from tondo.app.projects.training_settings import read_settings
@@ -41,8 +42,8 @@ def check_schedule(schedule: Resource, model: CanvasModel | None) -> list[str]:
     ]
 
 
-def unit_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) -> Iterator[str]:
-    """The warnings about units and conditions in the labels, row filters and columns of models."""
+def model_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) -> Iterator[str]:
+    """The warnings about the labels, row filters, columns and options of models."""
     if not models:
         return
     check = UnitCheck((), resources)
@@ -58,6 +59,23 @@ def unit_warnings(models: Sequence[CanvasModel], resources: Sequence[Resource]) 
         for name, expr in (*expressions.items(), *(model.columns or {}).items()):
             yield from (f"{address}: {name} {text}" for text in feature_problems(expr))
         yield from _bare_number_warnings(address, model)
+        yield from (f"{address}: {text}" for text in _option_problems(model))
+
+
+def _option_problems(model: CanvasModel) -> Iterator[str]:
+    """The options that the model's kind of answer ignores, or that are beyond their range."""
+    kind, gates = model.answer_kind, model.gates
+    default_levels = model.__dataclass_fields__["quantiles"].default
+    if kind != "quantiles" and tuple(model.quantiles) != default_levels:
+        yield 'quantiles= has no effect without answer="quantiles".'
+    if kind != "probability" and gates.max_calibration_error is not None:
+        yield f"max_calibration_error= is for probabilities, but the model answers {kind}."
+    limits = {"max_calibration_error": gates.max_calibration_error}
+    if model.metric in FRACTION_METRICS:
+        limits |= {"min_primary": gates.min_primary, "max_loss": gates.max_loss}
+    for name, limit in limits.items():
+        if limit is not None and 1 < limit <= 100:
+            yield f"{name}= is a fraction. For {limit:g}%, write {limit / 100:g}."
 
 
 def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:

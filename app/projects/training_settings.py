@@ -8,6 +8,9 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
+from tondo.app.times import read_length
+from tondo.features.checks import how_to_write, is_round_in_another_unit
+from tondo.features.durations import Duration, duration
 from tondo.features.yaml_text import as_written, read_yaml_text, typed
 
 _NAMES = ("baselines", "without")
@@ -32,4 +35,15 @@ def _read_setting(name: str, text: str) -> Any:
     value = typed(value)
     if name in _COUNTS and isinstance(value, float) and not value.is_integer():
         raise BadInput(f"{name}={text} is not a whole number", f"Write for example {name}=100.")
+    return _read_half_life(value) if name == "half_life" and value else value
+
+
+def _read_half_life(value: Any) -> Any:
+    if isinstance(value, str):
+        return Duration(read_length(value))
+    if type(value) is int and is_round_in_another_unit(value):
+        raise BadInput(
+            f"half_life={value} has no unit, and as microseconds it is only {duration(value)}",
+            how_to_write(value, as_text=True),
+        )
     return value

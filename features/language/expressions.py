@@ -18,6 +18,7 @@ from tondo.features.durations import (
     as_duration,
     is_duration,
     plain,
+    without_float_noise,
 )
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.attributes import SuggestsMethods
@@ -392,7 +393,7 @@ def lit(value: Any) -> Lit:
     if isinstance(value, np.generic) and not isinstance(value, np.datetime64):
         value = value.item()
     if is_duration(value):
-        number = lit(plain(value))
+        number = lit(without_float_noise(plain(value)))
         unit = value.unit if isinstance(value, ScaledDuration) else 1
         return DurationLit(number.value, number.dtype, unit)
     if value is None:

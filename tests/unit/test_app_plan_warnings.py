@@ -19,6 +19,7 @@ from tondo.app.api.application import build_app
 from tondo.app.platform.compose import open_platform
 from tondo.app.projects.loading import load_paths
 from tondo.app.projects.repeated_keys import repeated_key_warnings
+from tondo.app.projects.training_settings import read_settings
 from tondo.app.projects.unused_statements import unused_statement_warnings
 from tondo.features import BadInput
 from tondo.training.gallery import ModelVersion
@@ -208,3 +209,25 @@ def test_a_feature_that_a_later_statement_replaces_is_reported(change: str) -> N
     for key, expected in (("n", 1), ("m", 0)):
         tree = ast.parse(f"d = {{{key!r}: 1}}\n{change}\nFeatureView(features=d)")
         assert len(repeated_key_warnings(Path("x.py"), tree)) == expected
+
+
+@pytest.mark.parametrize(
+    ("options", "warning"),
+    [
+        ("quantiles=(0.2, 0.8)", "quantiles= has no effect"),
+        ("gates=Gates(min_primary=60)", "write 0.6"),
+        ("answer='value', gates=Gates(60, max_calibration_error=0.1)", "is for probabilities"),
+    ],
+)
+def test_options_that_do_not_fit_a_model(shop: Path, options: str, warning: str) -> None:
+    """Each gets one warning."""
+    model = SLOW.format(f"spine=Spine('lake.t', label='y'), {options}")
+    add(shop, "models/slow/model.py", f"from tondo.training import *\nMODEL = {model}")
+    assert [warning in each for each in load_paths([shop])[2]] == [True]
+
+
+def test_a_half_life_setting_takes_a_unit() -> None:
+    """The hint for a number of milliseconds works as printed."""
+    with pytest.raises(BadInput, match="Write 30d"):
+        read_settings({"half_life": "2592000000"})
+    assert read_settings({"half_life": "30d"}) == {"half_life": 30 * 86_400 * 10**6}

@@ -121,3 +121,10 @@ def test_a_time_beyond_the_calendar_can_be_compared_but_not_returned() -> None:
     assert value(f.last(far > col("at"))) is True
     with pytest.raises(f.TondoError, match="outside the years 1 to 9999"):
         value(f.last(far))
+
+
+def test_fractions_of_durations_are_exact_at_the_boundary() -> None:
+    """Floats make 1.1 hours slightly more than 66 minutes."""
+    for tenths in range(1, 60):
+        gap = (col("at") + f.minutes(6 * tenths)) - col("at")
+        assert value(f.last(gap == f.hours(1) * (tenths / 10))), tenths
