@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
 
 from tondo.app.errors import BadInput
 from tondo.features.durations import CALENDAR, DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_duration
@@ -31,10 +32,11 @@ def _text(moment: int) -> str:
     return (_EPOCH + timedelta(microseconds=moment)).isoformat().replace("+00:00", "Z")
 
 
-def read_moment(text: str) -> int:
+def read_moment(text: str, zone: str | None = None) -> int:
     """RFC 3339 text, or a number of µs, as UTC µs. Raises BadInput for a time without a zone.
 
-    A day with a zone, such as 2013-11-01Z, means its first microsecond.
+    A day with a zone, such as 2013-11-01Z, means its first microsecond. ``zone`` is that of a
+    time which names none.
     """
     if _NUMBER.fullmatch(text):
         return _checked(check_microseconds(int(text)))
@@ -42,6 +44,8 @@ def read_moment(text: str) -> int:
         moment = datetime.fromisoformat(_ZONED_DAY.sub(r"\1T00:00:00Z", text))
     except ValueError:
         raise BadInput(f"{text!r} is not a time", "Write it like 2013-11-01T12:00:00Z.") from None
+    if moment.tzinfo is None and zone:
+        moment = moment.replace(tzinfo=ZoneInfo(zone))
     if moment.tzinfo is None:
         raise BadInput(
             f"the time {text!r} has no time zone",

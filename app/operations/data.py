@@ -381,7 +381,8 @@ def _rows(request: Rows) -> Path | Dates:
     if request.since is None or request.until is None:
         raise Usage("there are no rows to join", "Give a file of rows, or from and until.")
     step = None if request.every is None else read_duration(request.every)
-    dates = Dates(read_moment(request.since), read_moment(request.until), step)
+    zone = request.written.format.zone
+    dates = Dates(read_moment(request.since, zone), read_moment(request.until, zone), step)
     dates.times()
     return dates
 

@@ -21,7 +21,7 @@ from tondo.features.offline.dated_spine import Dates, write_dated_spine
 from tondo.features.offline.empty_features import empty_feature_remarks, result_batches
 from tondo.features.offline.join import snapshots_as_of
 from tondo.features.offline.key_spellings import key_spelling_remarks
-from tondo.features.offline.label_remarks import label_remarks
+from tondo.features.offline.label_remarks import horizon_remarks, label_remarks
 from tondo.features.offline.labels import Label, with_label, write_labelled
 from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
 from tondo.features.offline.spine import spine_parts
@@ -225,7 +225,10 @@ def _remarks_on(
     yield from join_constant_remarks(plan, joined, platform.lake(), snapshots)
     if options.label is not None:
         yield from label_remarks(options.label, joined, platform.lake(), snapshots)
-        if options.inclusive and not options.label.is_id:
+        if not options.inclusive:
+            snapshot = snapshots[options.label.source.table]
+            yield from horizon_remarks(options.label, platform.lake(), snapshot)
+        elif not options.label.is_id:
             yield "With --inclusive, events at a row's own time are features, and never its label."
     labels = None if options.label is None else options.label.source
     yield from expired_join_remarks(platform, plan, spine, options.time_column, snapshots, labels)

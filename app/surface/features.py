@@ -260,6 +260,8 @@ def _ingest_text(done: dict[str, Any]) -> str:
     instead = f", replacing {done['replaced']:,}" if done.get("replaced") else ""
     known = f"; {done['known']:,} more were already loaded" if done.get("known") else ""
     known += f"; {done['duplicates']:,} more had a known id" if done.get("duplicates") else ""
+    if skipped := done.get("skipped"):
+        known += f"; skipped {counted(len(skipped), 'file')} with known content"
     return f"{counted(done['rows'], 'row')} into {done['table']}{instead}{rejected}{known}"
 
 

@@ -8,13 +8,18 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from tondo.features.durations import duration
+import numpy as np
+
+from tondo.features.algebra.view import micros
+from tondo.features.durations import DAY, duration
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.empty_features import is_always_null
 from tondo.features.offline.events import events_of
 from tondo.features.offline.labels import Label
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import conflicts_in, read_in_time
+
+_SAMPLE_TIMES = 30
 
 
 def label_remarks(
@@ -31,6 +36,26 @@ def label_remarks(
         return
     with suppress(NotFound, Unavailable):  # a table outside may have changed meanwhile
         yield from _conflict_remarks(label, lake, snapshots[label.source.table])
+
+
+def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
+    """A remark if outcomes have dates only, so that a whole day falls on the excluded end."""
+    time = label.source.available_at
+    if label.horizon % DAY or label.source.has_facts:
+        return
+    times = np.empty(0, np.int64)
+    with suppress(NotFound, Unavailable):  # a table outside may have changed meanwhile
+        for rows in events_of(label.source, lake).pieces(snapshot, [time]):
+            times = np.union1d(times, micros(rows[time].drop_null()))
+            if len(times) >= _SAMPLE_TIMES:
+                break
+    # Local midnight is two different times of day in UTC.
+    if len(np.unique(times % DAY)) <= 2 < len(times):
+        days = label.horizon // DAY
+        yield (
+            f"{time} has whole days, and a label from exactly {days}d after its row is too late. "
+            f"To include that day, use --within {days + 1}d."
+        )
 
 
 def _conflict_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:

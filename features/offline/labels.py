@@ -63,6 +63,11 @@ def label_plan(label: Label, *, inclusive: bool = False) -> ServicePlan:
             f"source {label.source.name!r} has no event_time, so no label can follow a row",
             "Give it an event_time=, or match the label by id with --label-id COLUMN.",
         )
+    if label.source.before_image:
+        raise BadInput(
+            f"source {label.source.name!r} has a before_image, so it cannot supply labels",
+            "Load the outcomes into a source without before_image=.",
+        )
     # An event that is too late for features may still be a label: only the horizon decides. By id,
     # the newest event in the table counts, however long the source keeps its rows.
     keep = None if label.is_id else label.source.keep

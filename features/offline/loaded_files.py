@@ -83,8 +83,9 @@ def _remarks(table: TableInfo, source: Source, format: Format, *, is_intact: boo
     if {*table.summary.get(_FORMATS, "").split()} - {_format_digest(format)}:
         yield (
             f"{source.table} has rows that were read with other options, and skipped files are not "
-            "read again. To apply the new options, load all files with --replace all"
-            + (". To add another sheet of a loaded workbook, use --again" if format.sheet else "")
+            "read again. "
+            + ("To add another sheet of a loaded workbook, use --again. " if format.sheet else "")
+            + "To apply the new options, load all files with --replace all"
         )
 
 

@@ -251,11 +251,12 @@ class OutsideTable(ABC):
         yield from (f"{self.address}: {text}" for text in self._remarks.texts())
 
     def _doubtful_columns(self, columns: Sequence[str]) -> list[str]:
-        """The time columns that are stored as text or in a zone whose clocks may change."""
+        """The time columns that are text, numbers of a named unit, or local times."""
         shape = Shape.of(self.source, self.schema())
         is_local = self.source.format.zone not in (None, "UTC")
         kinds = {field.name: kind_of(field.type) for field in flattened(shape.schema)[2]}
-        doubtful = ("text", "local time") if is_local else ("text",)
+        doubtful = ["text", "local time"] if is_local else ["text"]
+        doubtful += ["int", "float"] if self.source.format.unit else []
         times = (name for name in columns if self.source.columns[name] == "time")
         return [name for name in times if kinds.get(shape.names.get(name)) in doubtful]
 

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.dtypes import SCALARS, DType
+from tondo.features.errors import BadInput
 from tondo.features.reading.files import DataFile, undamaged
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import flattened, nested_column, top_columns
@@ -74,14 +75,12 @@ class ArrowRows(Reader):
     def open(cls, file: DataFile, format: Format, columns: Mapping[str, DType]) -> ArrowRows:
         """Reads the file's schema."""
         with ExitStack() as stack:
-            return cls(file, *flattened(with_period_texts(_arrow(file, stack).schema)))
+            return cls(file, *flattened(with_period_texts(_arrow(file, stack)[0])))
 
     def pieces(self, names: Sequence[str], groups: Sequence[int] | None = None) -> Iterator[Piece]:
         """The rows with these columns."""
         with ExitStack() as stack:
-            reader, first = _arrow(self.file, stack), 1
-            count = getattr(reader, "num_record_batches", None)
-            batches = reader if count is None else map(reader.get_batch, range(count))
+            (_, batches), first = _arrow(self.file, stack), 1
             for batch in batches:
                 batch.validate(full=True)  # offsets that point anywhere would end the process
                 for start in range(0, batch.num_rows, PIECE_ROWS):
@@ -110,10 +109,25 @@ def _parquet(file: DataFile) -> pq.ParquetFile:
         )
 
 
-def _arrow(file: DataFile, stack: ExitStack) -> Any:
+def _arrow(file: DataFile, stack: ExitStack) -> tuple[pa.Schema, Iterator[pa.RecordBatch]]:
     source = stack.enter_context(pa.OSFile(str(file.path), "rb"))
     try:
-        return stack.enter_context(pa.ipc.open_file(source))
+        reader = stack.enter_context(pa.ipc.open_file(source))
     except pa.ArrowInvalid:
         source.seek(0)
-    return stack.enter_context(pa.ipc.open_stream(source))
+        stream = stack.enter_context(pa.ipc.open_stream(source))
+        return stream.schema, _stream_batches(file, source, stream)
+    return reader.schema, map(reader.get_batch, range(reader.num_record_batches))
+
+
+def _stream_batches(file: DataFile, source: pa.OSFile, first: Any) -> Iterator[pa.RecordBatch]:
+    """The batches of a stream, and of those that were appended to its file."""
+    yield from first
+    while source.tell() < source.size():
+        with pa.ipc.open_stream(source) as stream:
+            if stream.schema != first.schema:
+                raise BadInput(
+                    f"{file.name} has several Arrow streams with different columns",
+                    "Write each to a file of its own.",
+                )
+            yield from stream

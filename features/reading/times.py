@@ -109,6 +109,10 @@ def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
         micros = np.round(filled * (factor or 1e-3)).astype(np.int64)
     else:
         micros = filled * factor if factor else np.floor_divide(filled, 1_000)
+    # Any time until 2103 falls into these weeks if its unit is a thousand times too small.
+    is_early = (filled > 0) & (micros < _LATEST * 1_000)
+    what = f"column {column.name!r} may not be in {unit}: it has times in early 1970"
+    column.remarks.add(what, int(is_early.sum()))
     return pa.array(micros, mask=numbers.is_null().to_numpy(zero_copy_only=False)).cast(UTC)
 
 

@@ -354,3 +354,34 @@ def test_a_renamed_column_that_only_a_model_reads_is_reported(project: Project) 
     project.load([row | {"qty": row["n"]} for row in rows[20:]])
     ran = project.tondo("train", "p.m", "--local")
     assert "20 of the 84 rows of lake.s were stored without the column 'qty'" in ran.out + ran.err
+
+
+def test_seconds_that_are_read_as_milliseconds_get_a_remark(project: Project) -> None:
+    """They land in January 1970."""
+    project.apply(Definition({"times": "ms"}).code())
+    assert "1970" not in project.load([ROWS[0] | {"at": 1_740_000_000_000}]).err
+    assert "early 1970" in project.load([ROWS[0] | {"at": 1_740_000_000}]).err
+
+
+def test_appended_arrow_streams_are_all_loaded(project: Project) -> None:
+    """Arrow's own reader stops after the first."""
+    project.apply(Definition().code())
+    path, table = project.folder / "rows.arrow", pa.Table.from_pylist(ROWS)
+    for _ in range(3):
+        with path.open("ab") as file, pa.ipc.new_stream(file, table.schema) as writer:
+            writer.write_table(table)
+    project.tondo("features", "ingest", "s", path)
+    assert project.join()[0] == 9
+
+
+def test_labels_with_dates_only_get_a_remark_on_the_last_day(project: Project) -> None:
+    """Its hint includes that day. The period takes its zone from --times."""
+    project.apply(Definition().code())
+    project.load(monthly_rows({}))
+    out = project.folder / "out.csv"
+    options = ["--features", "s_v:sum", "--out", out, "--label", "s:x", "--times", "Etc/GMT+8"]
+    options += ["--from", "2024-01-01", "--until", "2024-01-29", "--within"]
+    assert "use --within 4d" in project.tondo("features", "join", *options, "3d").err
+    assert pd.read_csv(out)["label"].isna().all()
+    project.tondo("features", "join", *options, "4d")
+    assert list(pd.read_csv(out)["label"]) == [1]
