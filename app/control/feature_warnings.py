@@ -32,6 +32,7 @@ def feature_warnings(resources: Iterable[Resource]) -> Iterator[str]:
                 )
         if isinstance(definition, FeatureView):
             yield from (f"{resource.address}: {text}" for text in _counted_flags(definition))
+            yield from (f"{resource.address}: {text}" for text in _quoted_columns(definition))
         yield from (f"{resource.address}: {text}" for text in _option_problems(definition))
 
 
@@ -44,6 +45,17 @@ def _counted_flags(view: FeatureView) -> Iterator[str]:
                 f"{name} also counts the events in which {flag.name} is false. Write "
                 f"count().where(col({flag.name!r})), or add .is_not_null() to that column for both."
             )
+
+
+def _quoted_columns(view: FeatureView) -> Iterator[str]:
+    """In Polars, a string in then() or otherwise() names a column; here it is a constant."""
+    columns = view.source.schema or {}
+    for name, feature in view.aggregations.items():
+        nodes = (node for expr in feature.expressions() for node in walk(expr))
+        choices = (node for node in nodes if isinstance(node, Call) and node.op == "if")
+        values = (arg.value for each in choices for arg in each.args[1:] if isinstance(arg, Lit))
+        for text in dict.fromkeys(v for v in values if columns.get(str(v)) == "str"):
+            yield f"{name} chooses the constant text {text!r}. For the column, write col({text!r})."
 
 
 def _option_problems(definition: object) -> Iterator[str]:

@@ -62,6 +62,8 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
     if spec.get("only_if") == "" and spec.keys() < resource.spec.keys():  # exports have all fields
         yield ("only_if",), f"is blank, so {_EFFECTS_OF_BLANK['only_if']}. Remove the field."
     yield from _minutes_or_months(spec)
+    if match := re.fullmatch(r"(\d+) ?m", str(spec.get("deadline"))):
+        yield ("deadline",), f"is in minutes. Write {match[1]}min, or {match[1]}ms."
     for name in ("alias", "version"):
         alias = str(spec.get(name)).removeprefix("@")
         if alias != "champion" and get_close_matches(alias.lower(), ["champion"], cutoff=0.87):

@@ -27,6 +27,7 @@ from tondo.app.control.unit_warnings import bare_number_warnings
 from tondo.app.errors import BadInput, DefinitionError, NotFound, TondoError
 from tondo.app.projects import dropped, model_checks, unapplied
 from tondo.app.projects.field_warnings import field_warnings
+from tondo.app.projects.lost_units import lost_unit_warnings
 from tondo.app.projects.source_lines import YAML, placed_at, places_of
 from tondo.app.projects.unapplied import BIND_DEFINITION, FAMILY, MOVE_MODEL, Unapplied
 from tondo.features.creations import Creation, recording
@@ -230,6 +231,7 @@ def _code_warnings(
     warnings = list(dropped.overwritten(creations, resources))
     for file, module in modules.items():
         warnings += [*unapplied.ineffective_code(file), *dropped.unused_generators(file, module)]
+        warnings += lost_unit_warnings(file, unapplied.syntax_tree(file), vars(module))
     specs = [resource.spec for resource in resources]
     for definition in (each.definition for each in creations):
         if (lines := [*bare_number_warnings(definition)]) and of_definition(
@@ -450,6 +452,10 @@ def _located(file: Path) -> Iterator[None]:
 
 
 def _fix_hint(error: BaseException) -> str:
+    if isinstance(error, SystemExit):
+        return 'Move that call into a block under: if __name__ == "__main__":'
+    if isinstance(error, TypeError) and "integer-arrays with Timestamp" in str(error):
+        return "pandas does not know Tondo's durations. Use timedelta(days=30) with a Timestamp."
     if isinstance(error, FrozenInstanceError) or FrozenMap.__name__ in str(error):
         return "Definitions are immutable. Pass the final values when you create one."
     if isinstance(error, AttributeError) and error.name and error.obj is not None:

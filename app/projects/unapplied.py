@@ -75,7 +75,7 @@ def warnings_about(candidates: Iterable[Unapplied], applied: Collection[str]) ->
 def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unapplied]:
     """What the files of a project seem to define; ``executed`` are those that were run."""
     files = list(_files(directory))
-    trees = {file: _parsed(file) for file in files if file.name.lower().endswith(_PYTHON)}
+    trees = {file: syntax_tree(file) for file in files if file.name.lower().endswith(_PYTHON)}
     factories = {name: kind for tree in trees.values() for name, kind in _factories(tree)}
     imported = _imported(trees, executed)
     running = [each for file in imported for each in _definitions(trees[file], factories)]
@@ -99,7 +99,7 @@ def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unappl
 
 def in_file(file: Path) -> Iterator[Unapplied]:
     """What a Python file that was run seems to define."""
-    for call, kind, name in _definitions(_parsed(file), {}):
+    for call, kind, name in _definitions(syntax_tree(file), {}):
         if name:
             hint = MOVE_MODEL if kind == FAMILY else BIND_DEFINITION
             yield Unapplied(file, call.lineno, kind, name, hint)
@@ -107,7 +107,7 @@ def in_file(file: Path) -> Iterator[Unapplied]:
 
 def ineffective_code(file: Path) -> Iterator[str]:
     """Warnings for statements without effect, and for models and dict entries that are replaced."""
-    tree = _parsed(file)
+    tree = syntax_tree(file)
     yield from repeated_key_warnings(file, tree)
     yield from unused_statement_warnings(file, tree)
     kinds = _constructors(tree)
@@ -169,7 +169,7 @@ def _text(file: Path) -> str:
         return ""
 
 
-def _parsed(file: Path) -> ast.Module:
+def syntax_tree(file: Path) -> ast.Module:
     """The syntax tree of a file; empty if it is not valid Python."""
     try:
         with warnings.catch_warnings(action="ignore"):

@@ -27,7 +27,7 @@ from tondo.training.gallery import read_reference
 from tondo.training.kinds import KINDS
 
 Field = tuple[str | int, ...]
-_CHECKED = ("Chain", "Experiment", "Project", "Quota", "Rule", "Schedule")
+_CHECKED = ("Chain", "Deployment", "Experiment", "Project", "Quota", "Rule", "Schedule")
 _FRAMEWORKS = ("xgboost", "lightgbm", "torch", "text", "onnx", "python")
 _METRICS = sorted({metric for kind in KINDS.values() for metric in kind.metrics})
 
@@ -63,6 +63,8 @@ def _has_names(resource: Resource) -> bool:
     spec = resource.spec
     if resource.kind == "Project":
         return bool(spec.get("shared")) or _has_retention(resource)
+    if resource.kind == "Deployment":
+        return not 0 <= ((spec.get("fallback") or {}).get("constant") or 0) <= 1
     if resource.kind == "Rule":
         return bool(spec.get("labels") or spec.get("only_if"))
     return resource.kind != "Schedule" or bool(spec.get("upstream"))
@@ -100,6 +102,7 @@ class _Names:
     def problems(self, resource: Resource) -> Iterator[tuple[Field, str]]:
         """The fields of a resource that match nothing, each with what is wrong."""
         checks = {
+            "Deployment": self._of_deployment,
             "Experiment": self._of_experiment,
             "Project": self._of_project,
             "Quota": self._of_quota,
@@ -111,6 +114,16 @@ class _Names:
 
     def _of_kind(self, kind: str) -> list[str]:
         return [each.name for each in self.resources if each.kind == kind]
+
+    def _of_deployment(self, deployment: Resource) -> Iterator[tuple[Field, str]]:
+        """Only deployments whose fallback constant is outside 0 to 1 get here."""
+        family, constant = deployment.spec["family"], deployment.spec["fallback"]["constant"]
+        specs = (each.spec for each in self.resources if each.address == f"ModelFamily/{family}")
+        if any(spec.get("metric") in KINDS["probability"].metrics for spec in specs):
+            yield (
+                ("fallback",),
+                f"{family} answers probabilities, but its fallback is {constant:g}.",
+            )
 
     def _of_project(self, project: Resource) -> Iterator[tuple[Field, str]]:
         own = (each for each in self.resources if each.project == project.name)
@@ -148,6 +161,7 @@ class _Names:
 
     def _in_condition(self, condition: str) -> Iterator[str]:
         values = {"family": self.families, "framework": _FRAMEWORKS}
+        values["owner"] = {each.owner for each in self.resources}
         choices = values | {f"champion.{name}": known for name, known in values.items()}
         try:
             evaluate(condition, example_facts(), choices)

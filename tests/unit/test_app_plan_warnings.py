@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ast
+import itertools
+import math
 import re
 import shutil
 from pathlib import Path
@@ -18,10 +20,11 @@ from tests.unit.test_app_unapplied import MODEL, MONITOR, add, resource
 from tondo.app.api.application import build_app
 from tondo.app.platform.compose import open_platform
 from tondo.app.projects.loading import load_paths
+from tondo.app.projects.lost_units import lost_unit_warnings
 from tondo.app.projects.repeated_keys import repeated_key_warnings
 from tondo.app.projects.training_settings import read_settings
 from tondo.app.projects.unused_statements import unused_statement_warnings
-from tondo.features import BadInput
+from tondo.features import BadInput, days
 from tondo.training.gallery import ModelVersion
 
 RULE = "\n  given: shop.fraud\n  when: version\n  only_if:\n  dry_run:\n  alias: best"
@@ -115,6 +118,8 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
         ("when: version, only_if: ''", "has no condition"),
         ("when: version, then: promote, alias: champoin", "Did you mean champion?"),
         ("when: version, cool_down: 1m", "30d for months"),
+        ("when: version, only_if: owner == 'nobody'", "is never 'nobody'"),
+        ("when: version, only_if: owner == 'risk'", None),
         ("when: schedule, cron: '*/90 * * * *'", "acts like */60"),
         ("when: schedule, cron: '*/30 * * * *'", None),
     ],
@@ -132,6 +137,8 @@ def test_likely_mistakes_in_rules_get_a_warning(
     ("kind", "fields", "warning"),
     [
         ("Monitor", "freshness: 300000", "freshness is 300ms, because a bare number"),
+        ("Deployment", "model: x, deadline: 100m", "or 100ms"),
+        ("Deployment", "model: x, fallback: {constant: 5}", "answers probabilities"),
         ("Monitor", "window: 0, every: 0", "window is 0"),
         ("Deployment", "model: x, deadline: 5000", "Add the unit: 5ms, 5000ms or 5000s."),
         ("Deployment", "model: x, rollout: {steps: [0.05, 1]}", "the last one is only 1%"),
@@ -142,7 +149,7 @@ def test_numbers_that_may_be_in_another_unit(
 ) -> None:
     """Each gets one warning."""
     add(shop, "x.yaml", resource(kind, f"{{family: shop.fraud, {fields}}}"))
-    assert [warning in each for each in load_paths([shop])[2]] == [True]
+    assert [warning in each for each in python_api.open().plan(shop)["warnings"]] == [True]
 
 
 @pytest.mark.parametrize(
@@ -231,3 +238,23 @@ def test_a_half_life_setting_takes_a_unit() -> None:
     with pytest.raises(BadInput, match="Write 30d"):
         read_settings({"half_life": "2592000000"})
     assert read_settings({"half_life": "30d"}) == {"half_life": 30 * 86_400 * 10**6}
+
+
+def test_a_unit_is_reported_as_lost_exactly_if_python_drops_it() -> None:
+    """The type of the result is the reference."""
+    variables = {"math": math, "days": days, "rate": 0.5, "n": 3, "week": days(7)}
+    numbers = ["2", "-12.5", "rate", "n", "(1 / n)", "math.log(2)", "(2 * math.pi)", "(n * 2)"]
+    for parts in itertools.product(numbers, "*/+", ["days(1)", "week", "(n * week)"]):
+        for code in (" ".join(parts), " ".join(reversed(parts))):
+            warnings = [*lost_unit_warnings(Path("x.py"), ast.parse(code), variables)]
+            assert len(warnings) == (type(eval(code, variables)) is float), code
+    for code in ("int(1.5 * week)", "1.5 * week / days(1)"):
+        assert not [*lost_unit_warnings(Path("x.py"), ast.parse(code), variables)]
+
+
+def test_a_column_name_as_a_choice_gets_a_warning(shop: Path) -> None:
+    """It is a constant."""
+    features = "{'x': f.last(f.when(col('amount') > 1, 'card', 'other'))}"
+    view = f"v = FeatureView('v', entity=card, source=payments, features={features})"
+    add(shop, "definitions.py", f"import tondo.features as f\n{view}")
+    assert ["col('card')" in each for each in python_api.open().plan(shop)["warnings"]] == [True]

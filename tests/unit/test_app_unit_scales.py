@@ -69,6 +69,8 @@ def test_days_in_seconds_only_fit_seconds(days: int) -> None:
         ((col("n") * f.days(1)).log(), "seconds(1)", (col("n") * f.days(1) / f.seconds(1)).log()),
         (f.hours(3) + 1800 < LATE, "seconds(1800)", f.hours(3) + f.seconds(1800) < LATE),
         (col("at") + (f.days(7) - 2), "seconds(2)", col("at") + (f.days(7) - 1)),
+        (LATE * (0.69 / f.days(7)), "x / days(7)", LATE / f.days(7) * 0.69),
+        (LATE / (2**0.5 * f.days(7)), "x / days(7)", LATE / f.days(7) / 2**0.5),
         (MICROS - col("n"), "* 1 to", MICROS - col("n") * 1),
         (col("w_ms") * f.seconds(1), "own unit", col("w_ms") * f.milliseconds(1)),
         (

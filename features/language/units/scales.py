@@ -13,6 +13,7 @@ from dataclasses import replace
 from tondo.features.aggregations import Aggregation
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
+from tondo.features.language.units.findings import has_lost_its_unit
 from tondo.features.language.units.names import unit_in_name, unit_name
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES, Kind, Quantity, Scale
 from tondo.features.language.units.terms import number_in
@@ -104,7 +105,18 @@ class ScaleCheck:
         number = abs(number_in(factor) or 1)
         if number == 1:  # not a constant, or the `* 1` that confirms a unit
             return None
+        if not has_lost_its_unit(number):  # which has a warning of its own
+            self._check_factor(scale, number if call.op == "mul" else 1 / number)
         return replace(scale, unit=scale.unit / number if call.op == "mul" else scale.unit * number)
+
+    def _check_factor(self, scale: Scale, factor: float) -> None:
+        """Warns if seconds are scaled to centuries, as by a rate per µs such as 0.7 / days(7)."""
+        is_seconds = scale.unit == SECOND and not scale.is_epoch
+        if is_seconds and 0 < factor < 1e-10:
+            self.warnings.append(
+                f"scales seconds by {factor:.3g}, which looks like a rate per microsecond. Divide "
+                "by the duration itself, as in x / days(7) * 0.7."
+            )
 
     def _check_divisor(self, scale: Scale) -> None:
         """Warns about a unit that is a thousand or a million times off from a usual one."""

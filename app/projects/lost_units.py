@@ -1,0 +1,67 @@
+"""Finds durations that lose their unit because a Python float is on their left.
+
+``float`` handles ``12.5 / hours(1)`` without asking the duration, so only the code shows it.
+"""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from tondo.features.durations import Duration
+
+_DURATIONS = frozenset({"milliseconds", "seconds", "minutes", "hours", "days"})
+
+
+def lost_unit_warnings(file: Path, node: ast.AST, variables: Mapping[str, Any]) -> Iterator[str]:
+    """Warnings about the code of a file, whose ``variables`` have their final values."""
+    match node:
+        case ast.Call(ast.Name("int" | "round")):
+            return  # which asks for microseconds
+        case ast.BinOp(ast.BinOp(op=ast.Mult()) as left, ast.Div(), right) if (
+            _type(left.right, variables) is Duration is _type(right, variables)
+        ):
+            return  # the units cancel
+        case ast.BinOp(left, operator, right) if (
+            _type(left, variables) is float and _type(right, variables) is Duration
+        ):
+            number, length = ast.unparse(left), ast.unparse(right)
+            hint = f"Write the duration first: ({length}) * ({number})."
+            if not isinstance(operator, ast.Mult):
+                hint = f"Apply the duration to the expression instead, as in x / ({length})."
+            yield (
+                f"{file}:{node.lineno}: {ast.unparse(node)} is a plain number that counts in "
+                f"microseconds, because a float on the left drops the unit. {hint}"
+            )
+    for child in ast.iter_child_nodes(node):
+        yield from lost_unit_warnings(file, child, variables)
+
+
+def _type(node: ast.expr, variables: Mapping[str, Any]) -> type | None:
+    """The type of an expression, if it can be told without running it."""
+    match node:
+        case ast.Constant(value):
+            return type(value)
+        case ast.Name(name):
+            return type(variables.get(name))
+        case ast.Call(ast.Name(name) | ast.Attribute(attr=name)) if name in _DURATIONS:
+            return Duration
+        case (
+            ast.Call(ast.Name("float"))
+            | ast.Call(ast.Attribute(ast.Name("math"), "log" | "log2" | "log10" | "exp" | "sqrt"))
+            | ast.Attribute(ast.Name("math" | "np"), "pi" | "tau" | "e")
+        ):
+            return float
+        case ast.UnaryOp(operand=operand):
+            return _type(operand, variables)
+        case ast.BinOp(left, operator, right):
+            return _result_type({_type(left, variables), _type(right, variables)}, operator)
+    return None
+
+
+def _result_type(operands: set[type | None], operator: ast.operator) -> type | None:
+    if operands <= {int, float}:
+        return float if float in operands or isinstance(operator, ast.Div) else int
+    return Duration if operands == {int, Duration} and isinstance(operator, ast.Mult) else None
