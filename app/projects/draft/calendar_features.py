@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.projects.draft.future_times import is_plausible
 from tondo.app.projects.draft.snapshots import stamped_period
 from tondo.app.projects.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
@@ -18,6 +19,7 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
     zone = table.format.zone or "UTC"
     instants = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
     local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
+    local = local[is_plausible(local)]
     period = stamped_period(table.columns[time], zone)
     parts = ["weekday"] if period in ("", "day") else []
     if len(np.unique(local // HOUR % 24)) > 1:

@@ -28,6 +28,7 @@ from tondo.app.projects.draft.routes import Routes, find_routes
 from tondo.app.projects.draft.row_counts import join_notes
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.series import series_key
+from tondo.app.projects.draft.series_gaps import absent_period_notes
 from tondo.app.projects.draft.split_notes import (
     group_split_notes,
     memorized_note,
@@ -144,6 +145,9 @@ def choose(
             main, series = main.as_one_series(), (SERIES,)
             routes.changes.setdefault(name, []).append(f"has the column {SERIES} as its key")
         ids |= set(series)
+        if outcome.column.dtype != "str":
+            for note in absent_period_notes(main, series, time, label):
+                screening.note(note)
     else:
         candidates = [column for column in others if not screening.keeps(name, column)]
         subject = find_subject(

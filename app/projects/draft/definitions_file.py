@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from tondo.app.projects.draft.calendar_features import calendar_features
 from tondo.app.projects.draft.choices import Choices
+from tondo.app.projects.draft.clock_changes import MARGIN, moves_with_clocks
 from tondo.app.projects.draft.key_names import row_name, subject
 from tondo.app.projects.draft.measures import is_unique
 from tondo.app.projects.draft.preparing import unused_name
@@ -17,6 +18,7 @@ from tondo.app.projects.draft.tables import Table
 from tondo.app.projects.draft.views import Facts, History
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, duration
 from tondo.features.reading.preview import python_type
+from tondo.features.windows import default_hop
 
 _UNITS = (
     ("days", DAY),
@@ -26,6 +28,11 @@ _UNITS = (
     ("milliseconds", MILLISECOND),
 )
 _TO_PREDICT = "  # what the model predicts"
+_PLUS_MARGIN = " + DST_MARGIN"
+_MARGIN_DEFINITION = f"""\
+# When the clocks change, a day has 23 or 25 hours. With this margin and hourly hops, lags and
+# windows cover the same number of dates all year.
+DST_MARGIN = f.hours({MARGIN // HOUR})"""
 _IMPORTED = ("f", "datetime", "str", "int", "float", "bool", "list", "dict")
 Feature = tuple[str, str]
 """The name of a feature, and its expression as Python source."""
@@ -44,6 +51,9 @@ class DefinitionsFile:
         self._taken |= set(self._sources)
         self._entities: dict[tuple[str, str], str] = {}
         self._views: dict[str, str] = {}
+        self._needs_margin = choices.ahead % DAY == 0 and moves_with_clocks(
+            choices.main, choices.time
+        )
         self.view_names = [self._view(view) for view in choices.views]
         parts = [f'{n} = f.Entity("{n}", {text})' for (text, _), n in self._entities.items()]
         parts += [self._source(table, time) for table, time in choices.sources().values()]
@@ -52,7 +62,11 @@ class DefinitionsFile:
         if request := _request(choices, name):
             parts.append(request)
             members.append(f"this_{name}")
-        parts.append(_service(f"{name}_inputs", members, choices.ahead))
+        lag = _span(choices.ahead) if choices.ahead else ""
+        lag += _PLUS_MARGIN if lag and self._needs_margin else ""
+        parts.append(_service(f"{name}_inputs", members, lag))
+        if any(_PLUS_MARGIN in part for part in parts):
+            parts.insert(0, _MARGIN_DEFINITION)
         dated = "from datetime import datetime\n\n" if "datetime" in "\n".join(parts) else ""
         title = f'"""What is known when {name} is predicted."""'
         self.text = "\n\n".join([title, f"{dated}import tondo.features as f", *parts]) + "\n"
@@ -92,13 +106,25 @@ class DefinitionsFile:
 
     def _view(self, view: History | Facts) -> str:
         """Defines a view, unless another link to the same table has already; returns its name."""
+        has_daily_windows = (
+            self._needs_margin
+            and isinstance(view, History)
+            and max(view.windows, default=0) >= DAY
+            and moves_with_clocks(view.table, view.time)
+        )
+        # The margin of a lag already moves both ends of a window.
+        margin = _PLUS_MARGIN if has_daily_windows and not self._choices.ahead else ""
         if isinstance(view, Facts):
             features = _facts(view)
         elif view.table.name == self._choices.main.name:
-            features = _own_history(view, is_ahead=bool(self._choices.ahead))
+            features = _own_history(view, margin, is_ahead=bool(self._choices.ahead))
         else:
-            features = _linked_history(view, is_own=is_unique(self._choices.main, view.columns))
+            features = _linked_history(
+                view, margin, is_own=is_unique(self._choices.main, view.columns)
+            )
         head = f"    entity={self._entity(view)},\n    source={self._sources[view.table.name]},\n"
+        if has_daily_windows and isinstance(view, History):
+            head += f"    hop={_span(min(HOUR, default_hop(min(view.windows))))},\n"
         text = f"{head}    features={{\n{_pairs(features)}    }},\n"
         if text not in self._views:
             topic = _topic(view.keys, view.table)
@@ -135,17 +161,17 @@ def count_name(history: History) -> str:
     return f"count{_period(history)[0]}"
 
 
-def _period(history: History) -> tuple[str, str]:
+def _period(history: History, margin: str = "") -> tuple[str, str]:
     """The suffix for names, and the call, of the window in which a history is aggregated."""
-    return _over(history.windows[0]) if history.windows else ("", "")
+    return _over(history.windows[0], margin) if history.windows else ("", "")
 
 
-def _over(window: int) -> tuple[str, str]:
-    return f"_{duration(window).replace(' ', '')}", f".over({_span(window)})"
+def _over(window: int, margin: str) -> tuple[str, str]:
+    return f"_{duration(window).replace(' ', '')}", f".over({_span(window)}{margin})"
 
 
-def _own_history(history: History, *, is_ahead: bool) -> Iterator[Feature]:
-    length, over = _period(history)
+def _own_history(history: History, margin: str, *, is_ahead: bool) -> Iterator[Feature]:
+    length, over = _period(history, margin)
     yield count_name(history), f"f.count(){over}"
     for name in history.numbers:
         yield f"{name}_mean{length}", f"f.mean({_column(name)}){over}"
@@ -153,16 +179,16 @@ def _own_history(history: History, *, is_ahead: bool) -> Iterator[Feature]:
             yield f"{name}_last", f"f.last({_column(name)})"
 
 
-def _linked_history(history: History, *, is_own: bool) -> Iterator[Feature]:
+def _linked_history(history: History, margin: str, *, is_own: bool) -> Iterator[Feature]:
     """``is_own`` says that each entity is predicted once.
 
     Otherwise a count of all its events would mainly tell how late in the data a row is.
     """
-    for length, over in map(_over, history.windows):
+    for length, over in (_over(window, margin) for window in history.windows):
         yield f"count{length}", f"f.count(){over}"
     if is_own or not history.windows:
         yield "count", "f.count()"
-    length, over = _period(history)
+    length, over = _period(history, margin)
     if over:
         yield from _days_since(history.time, f"last_{history.time}")
     for name in history.numbers:
@@ -227,8 +253,8 @@ def request_features(choices: Choices) -> Iterator[Feature]:
             yield word(name), _value(name, choices.categories)
 
 
-def _service(name: str, members: Sequence[str], ahead: int) -> str:
-    lag = f", lag={_span(ahead)}" if ahead else ""
+def _service(name: str, members: Sequence[str], lag: str) -> str:
+    lag = f", lag={lag}" if lag else ""
     service = f'{name} = f.FeatureService("{name}", [{", ".join(members)}]{lag})'
     if len(service) <= WIDTH:
         return service

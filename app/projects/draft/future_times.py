@@ -4,9 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import numpy as np
+
+from tondo.app.projects.draft.measures import Ints, Mask
 from tondo.app.projects.draft.tables import Table
 from tondo.features.clock import SystemClock
+from tondo.features.durations import DAY
 from tondo.features.offline.ingest import FUTURE_TOLERANCE
+from tondo.training.package.arrays import Floats
+
+
+def is_plausible(times: Ints | Floats) -> Mask:
+    """Which event times (µs) may decide periods and windows: not those like 9999-12-31.
+
+    If all are more than a year ahead, they were shifted, and all count.
+    """
+    is_near = times <= SystemClock().now() + 365 * DAY
+    return is_near if is_near.any() else ~np.isnan(times)
 
 
 def future_notes(sources: Iterable[tuple[Table, str]]) -> list[str]:

@@ -10,6 +10,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.projects.draft.damaged_cells import LARGEST_NUMBER
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.training.package.arrays import Floats
 
@@ -22,8 +23,11 @@ def is_number(column: Column) -> bool:
     return column.dtype in ("int", "float")
 
 
-def numbers(column: Column) -> Floats:
-    """The values as floats, NaN where missing. Texts become codes, and lists their lengths."""
+def numbers(column: Column, largest: float = LARGEST_NUMBER) -> Floats:
+    """The values as floats, NaN where missing. Texts become codes, and lists their lengths.
+
+    Sizes from ``largest`` on count as missing, because statistics of them would overflow.
+    """
     values = column.values
     if column.dtype == "str":
         values = values.dictionary_encode().indices
@@ -32,7 +36,7 @@ def numbers(column: Column) -> Floats:
     elif column.dtype == "time":
         values = values.cast(pa.int64())
     floats = values.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
-    return np.where(np.isfinite(floats), floats, np.nan)
+    return np.where(np.abs(floats) < largest, floats, np.nan)
 
 
 def take(column: Column, rows: Ints) -> Column:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 
+from tondo.app.errors import BadInput
 from tondo.app.projects.draft.assumptions import HEADING
 from tondo.app.projects.draft.choices import Choices
 from tondo.app.projects.draft.horizons import duration_parts
@@ -86,7 +87,14 @@ def _comment(assumptions: Sequence[str]) -> str:
 def _moments(choices: Choices) -> str:
     """Where training, validation and test begin, where the test ends, and the gap between them."""
     periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
-    moments = {name: _EPOCH + timedelta(microseconds=at) for name, at in asdict(periods).items()}
+    try:
+        moments = {n: _EPOCH + timedelta(microseconds=at) for n, at in asdict(periods).items()}
+    except OverflowError:
+        raise BadInput(
+            f"{choices.time} of {choices.main.name} has placeholders such as 0001-01-01 or "
+            "9999-12-31, so its rows cannot be split by time",
+            "Empty those cells, or name another column with --time.",
+        ) from None
     lines = [
         f'{name.upper()} = datetime.fromisoformat("{at.isoformat()}")'
         for name, at in moments.items()

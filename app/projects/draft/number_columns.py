@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.damaged_cells import ROUNDED
 from tondo.app.projects.draft.findings import MOSTLY, Finding, Values
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
@@ -46,6 +47,8 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
     if bare.share(CODES) * bare.rows > (0 if is_named_like_an_id(raw.name) else 1):
         return None
+    if is_named_like_an_id(raw.name) and bare.share(ROUNDED):
+        return Finding("str")
     column = replace(
         column, format=replace(column.format, units={raw.name: unit} if unit else None)
     )
@@ -69,6 +72,9 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         if (digits := _in_ascii_digits(text)) and _parses(column, pa.array([digits]), "float"):
             finding.read_as[text] = digits
             del errors[text]
+    if is_named_like_an_id(raw.name):  # R writes the id 100000 as 1e+05
+        short = values.texts.filter(pc.match_substring_regex(values.texts, r"^\de\+0\d$"))
+        finding.read_as |= {text: str(int(float(text))) for text in short.to_pylist()}
     finding.read_as_empty(raw, [*errors, *values.placeholders], "not a number")
     texts = values.without(finding.read_as)
     fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from tondo.app.projects.draft.guidance import ColumnName
 from tondo.app.projects.draft.ids import is_named_id
 from tondo.app.projects.draft.key_names import says_id
+from tondo.app.projects.draft.preparing import counted_values
 from tondo.app.projects.draft.routes import Routes
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.steps import AddPeriodEnd, AddTime, DropLater
@@ -16,6 +17,10 @@ from tondo.app.projects.draft.views import Facts, History
 
 NO_FEATURE = "init has no feature for it. To use it, add one to definitions.py"
 """The reason of last resort."""
+_SAME_COUNTS = (
+    "each of its values occurs equally often for every key. If it says what a row measures, sums "
+    "and means mix different things: give each of its values its own column"
+)
 
 
 def explain_omissions(
@@ -75,6 +80,19 @@ def _reason(table: Table, column: Column, routes: Routes) -> str:
         return "it is unique in every row"
     if is_like_short_times(name, column.values):
         return "its values may be times"
+    if counted_values(column):
+        return _SAME_COUNTS if _has_constant_counts((table.name, name), routes) else NO_FEATURE
     if column.dtype == "str":
         return f"it has too many different values: {column.distinct:,} in {column.known:,} cells"
     return NO_FEATURE
+
+
+def _has_constant_counts(origin: ColumnName, routes: Routes) -> bool:
+    """Whether a summary counts the values of a column, with the same result in all its rows."""
+    counts = [
+        column
+        for table in routes.tables.values()
+        for name, column in table.columns.items()
+        if routes.origins.get((table.name, name)) == origin and column.dtype == "int"
+    ]
+    return bool(counts) and all(column.distinct < 2 for column in counts)

@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.damaged_cells import LARGEST_NUMBER
 from tondo.app.projects.draft.tables import Column
 from tondo.training.package.arrays import Floats
 
@@ -40,7 +41,8 @@ class Outcome:
             return np.where(np.isnan(known.astype(float)), np.nan, known == places)
         if self.happened is not None:
             values = pc.equal(values, pa.scalar(self.happened, values.type))
-        return np.asarray(values.cast(pa.float64()).to_numpy(zero_copy_only=False))[:, None]
+        floats = values.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
+        return np.where(np.abs(floats) < LARGEST_NUMBER, floats, np.nan)[:, None]
 
 
 def outcome_of(column: Column, answer: str = "") -> Outcome:

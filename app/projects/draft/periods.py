@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from tondo.app.projects.draft.future_times import is_plausible
 from tondo.app.projects.draft.measures import Ints
 from tondo.app.projects.draft.outcomes import Outcome
 from tondo.app.projects.draft.tables import Column
@@ -53,4 +54,5 @@ def has_room(time: Column, outcome: Outcome, gap: int) -> bool:
 def labeled_times(time: Column, outcome: Outcome) -> Ints:
     """The sorted times of the rows with a label (µs)."""
     labeled = time.values.filter(outcome.column.values.is_valid()).drop_null()
-    return np.sort(np.asarray(labeled.cast("int64")))
+    times = np.asarray(labeled.cast("int64"))
+    return np.sort(times[is_plausible(times)])

@@ -117,7 +117,7 @@ def summary(table: Table, keys: Sequence[str], names: Sequence[str]) -> Table:
     add("count", total(has_key).cast(pa.int64()), "count")
     for column in columns_of(table, names):
         if is_number(column) or column.dtype == "bool":
-            values = numbers(column)
+            values = numbers(column, largest=np.inf)  # as prepare.py adds them up
             add(f"{column.name}_sum", total(np.nan_to_num(values)), "sum", column.name)
             means = pa.array(group_means(codes, values)[groups], from_pandas=True)
             add(f"{column.name}_mean", means, "mean", column.name)

@@ -14,6 +14,8 @@ from tondo.app.projects.draft.assumptions import HEADING
 from tondo.app.projects.draft.calendar_features import calendar_notes
 from tondo.app.projects.draft.choices import Choices, choose
 from tondo.app.projects.draft.column_names import find_column
+from tondo.app.projects.draft.damaged_cells import EXPORT_IN_FULL
+from tondo.app.projects.draft.dominant_keys import dominant_key_notes
 from tondo.app.projects.draft.duplicates import without_duplicates
 from tondo.app.projects.draft.file_names import file_name_notes
 from tondo.app.projects.draft.future_times import future_notes
@@ -26,7 +28,7 @@ from tondo.app.projects.draft.overlaps import without_overlap
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
 from tondo.app.projects.draft.restarting_ids import with_ids_per_file
 from tondo.app.projects.draft.row_counts import gap_note, incomplete_row_notes
-from tondo.app.projects.draft.sentinels import sentinel_notes
+from tondo.app.projects.draft.sentinels import early_time_notes, sentinel_notes
 from tondo.app.projects.draft.source_text import word
 from tondo.app.projects.draft.tables import Table, read_tables
 from tondo.app.projects.draft.time_option import named_columns, read_time_options
@@ -106,6 +108,7 @@ def draft_project(
         for table in tables
     ]
     choices = choose(tables, predicted, ahead, timing, guidance)
+    _require_plain_keys(choices)
     texts = files(name, choices, question(choices.outcome))
     prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
     script = PrepareFile(prepared, originals)
@@ -132,11 +135,29 @@ def draft_project(
         *_unread(tables),
         *(note for t in tables if t.name not in choices.unused for note in total_notes(t)),
         *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
+        *dominant_key_notes(choices),
+        *(n for table, at in _event_tables(choices) for n in early_time_notes(table, at)),
         *future_notes(choices.sources().values()),
     ]
     if choices.assumptions:
         lines += [HEADING, *(f"- {text}" for text in choices.assumptions)]
     return lines
+
+
+def _event_tables(choices: Choices) -> list[tuple[Table, str]]:
+    """The sources of events with their times. Versions may well be valid since 1900."""
+    names = {choices.main.name, *(history.table.name for history in choices.histories)}
+    return [source for name, source in choices.sources().items() if name in names]
+
+
+def _require_plain_keys(choices: Choices) -> None:
+    """Raises BadInput for floats such as 4.1E+12 that became keys, as a load refuses them."""
+    for table, _ in choices.sources().values():
+        for name, cell in table.scientific.items():
+            if table.schema().get(name) == "int":
+                raise BadInput(
+                    f"{cell}, but an id in scientific notation may have lost digits", EXPORT_IN_FULL
+                )
 
 
 def _several(option: str | Sequence[str]) -> Sequence[str]:

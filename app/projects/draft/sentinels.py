@@ -6,9 +6,11 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from tondo.app.projects.draft.future_times import is_plausible
 from tondo.app.projects.draft.ids import is_named_id
 from tondo.app.projects.draft.measures import is_number, numbers
 from tondo.app.projects.draft.tables import Table
+from tondo.features.durations import DAY
 
 _NINES = [10**digits - 1 + end for digits in range(2, 11) for end in (0, 0.9, 0.99, -1, -2)]
 _SENTINELS = np.array([*_NINES, 888, 8888, 2**15 - 1, 2**15, 2**16 - 1, 2**31 - 1, 2**31])
@@ -39,3 +41,18 @@ def sentinel_notes(table: Table) -> Iterator[str]:
                 f"{rest[-1]:.12g}. It is used as a number. If it means that the value is missing, "
                 "empty those cells and run init again."
             )
+
+
+def early_time_notes(table: Table, time: str) -> Iterator[str]:
+    """A note if the first event time, such as 1900-01-01, is long before all others."""
+    if time not in table.columns:
+        return
+    times = table.columns[time].times
+    distinct, counts = np.unique(times[is_plausible(times)], return_counts=True)
+    if len(distinct) < 20 or distinct[1] - distinct[0] < max(3650 * DAY, 2 * np.ptp(distinct[1:])):
+        return
+    yield (
+        f"Check: {time} of {table.name} is {(distinct[1] - distinct[0]) / DAY / 365.25:,.0f} years "
+        f"before all its other times in {counts[0]:,} of {table.rows:,} rows. If that is a "
+        "placeholder, empty those cells and run init again."
+    )

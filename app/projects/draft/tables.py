@@ -16,6 +16,12 @@ import pyarrow.compute as pc
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.column_names import may_name
 from tondo.app.projects.draft.column_types import IsNamed, table_types
+from tondo.app.projects.draft.damaged_cells import (
+    SCIENTIFIC,
+    damaged_code_notes,
+    first_cell,
+    huge_number_notes,
+)
 from tondo.app.projects.draft.file_differences import (
     range_notes,
     require_one_encoding,
@@ -88,7 +94,8 @@ class Table:
     the user what was decided while reading, such as leaving out a row of totals.
     ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
     ``changes`` says what was added to it before its links were followed. ``file_rows`` has the
-    number of rows from each of the ``files``.
+    number of rows from each of the ``files``. ``scientific`` names a cell such as 4.1E+12 for each
+    column of floats that has one.
     """
 
     name: str
@@ -104,6 +111,7 @@ class Table:
     steps: Steps = ()
     changes: Sequence[str] = ()
     file_rows: Sequence[int] = ()
+    scientific: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def rows(self) -> int:
@@ -186,9 +194,12 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     require_one_encoding(raws, format.encoding)
     inferred = table_types(raws, format, is_time, is_outcome)
     findings, notes = inferred.findings, inferred.notes
-    optional = []
+    optional, scientific = [], {}
     for raw in raws:
         notes += spelling_notes(raw, findings[raw.name], format.zone or "UTC")
+        notes += damaged_code_notes(raw, findings[raw.name])
+        if findings[raw.name].dtype == "float" and (cell := first_cell(raw, SCIENTIFIC)):
+            scientific[raw.name] = cell
         raw.parts, raw.typed = [], []  # frees memory for the typed rows
         if findings[raw.name].dtype and (lacking := _files_without(raw, files)):
             if 2 * len(lacking) > len(files) and not (is_time(raw) or is_outcome(raw)):
@@ -201,6 +212,8 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     by_file, final, remarks = _typed(files, findings, inferred.format, optional)
     rows = pa.concat_tables(by_file.values())
     notes += range_notes(by_file)
+    for file in (file for file in files if file.path in by_file):
+        notes += huge_number_notes(file.name, by_file[file.path])
     notes += unread_part_notes(files, format)
     if len(files) > 1:
         first, last = files[0].name, files[-1].name
@@ -224,6 +237,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
         unread_times=inferred.unread_times,
         steps=(Read(group.name),),
         file_rows=[len(by_file.get(file.path, ())) for file in files],
+        scientific=scientific,
     )
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from tondo.app.projects.draft.future_times import is_plausible
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.durations import DAY, HOUR
 
@@ -70,4 +71,4 @@ def fitting_windows(times: Column) -> list[int]:
 
 
 def _span(times: Column) -> int:
-    return int(times.times.max() - times.times.min())
+    return int(np.ptp(times.times[is_plausible(times.times)]))
