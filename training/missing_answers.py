@@ -1,4 +1,4 @@
-"""Warns about a model with Python code that answers NaN or infinity."""
+"""Warns about a model that answers NaN or infinity."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ from tondo.training.package.file_columns import listed
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 
 
-def missing_answer_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
+def missing_answer_remarks(
+    dataset: Dataset, runtime: Runtime, *, tries_gaps: bool = True
+) -> Iterator[str]:
     """Remarks on the rows without a finite answer, or else on the gaps that would cause one."""
     counts = [
         f"{count:,} of the {len(split.matrix):,} {name} rows"
@@ -23,6 +25,7 @@ def missing_answer_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
     ]
     if counts:
         yield f"It answers NaN or infinity for {listed(counts)}. Such requests get no prediction."
+    if counts or not tries_gaps:
         return
     gaps = np.repeat(dataset.test.matrix[:1], len(dataset.columns), axis=0)
     np.fill_diagonal(gaps, None)

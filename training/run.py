@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
@@ -30,6 +30,7 @@ from tondo.training.comparison import (
 )
 from tondo.training.constant import check_against_constant
 from tondo.training.dataset import Dataset, TrainingFrame
+from tondo.training.declared_types import declared_type_remarks
 from tondo.training.elsewhere import IMPORTED, UNTIL, latest_row, may_know, why_tested_on_learned
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation_page import measured, page_numbers, write_numbers, write_page
@@ -37,7 +38,8 @@ from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap
 from tondo.training.learned_rows import LearnedRows, moved_end
 from tondo.training.missing_answers import missing_answer_remarks
-from tondo.training.package import Package, validate_in_child
+from tondo.training.output_remarks import crossing_remarks, unnamed_result_remarks
+from tondo.training.package import Package, Runtime, validate_in_child
 from tondo.training.package.arrays import Floats
 from tondo.training.package.child import with_retries
 from tondo.training.package.memory import profile_of
@@ -286,9 +288,23 @@ def _gated(
         )
     elif dataset.answer.kind in ("probability", "classes") and not useless:
         remarks += calibration_remarks(dataset.test.label, scores)
-    if package.has_own_code and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
-        remarks += missing_answer_remarks(read, runtime)
-    return comparison, decision, remarks
+    return comparison, decision, [*remarks, *_answer_remarks(model, read, package, runtime)]
+
+
+def _answer_remarks(
+    model: CanvasModel, dataset: Dataset, package: Package, runtime: Runtime
+) -> Iterator[str]:
+    """Where the answers of a model may not be those that its author expects."""
+    is_imported, rows = IMPORTED in model.parameters, dataset.test.matrix
+    is_external = is_imported or model.train is not None
+    if is_external and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
+        yield from missing_answer_remarks(dataset, runtime, tries_gaps=package.has_own_code)
+    if is_external:
+        yield from crossing_remarks(runtime, dataset.answer, rows)
+    if not is_imported:  # an import has said how it matched them
+        yield from unnamed_result_remarks(package, runtime)
+    if package.has_own_code:
+        yield from declared_type_remarks(package, rows)
 
 
 def _foreign(model: CanvasModel, dataset: Dataset) -> str:

@@ -21,9 +21,12 @@ _PLACES = 10
 
 
 def details(rows: Outcomes, answer: Answer) -> Data:
-    """The data of the sections that only this kind of answer has."""
+    """The data of the sections that only this kind of answer has, of the rows with an answer."""
     show = _SHOWN.get(answer.kind)
-    return {} if show is None or not len(rows.label) else show(rows, answer)
+    if show is None or not len(rows.label):
+        return {}
+    answered = np.flatnonzero(np.isfinite(rows.parts).all(axis=1))
+    return show(rows.take(answered), answer) if answered.size else {}
 
 
 def _probability(rows: Outcomes, answer: Answer) -> Data:

@@ -127,7 +127,8 @@ def margins(
     for name, formula in formulas.items():
         values = [formula(sample, answer) for sample in samples]
         known = [value for value in values if value is not None]
-        widths[name] = float(np.std(known) * np.sqrt(share) * _NORMAL) if known else None
+        is_determined = bool(known) and np.isfinite(known).all()
+        widths[name] = float(np.std(known) * np.sqrt(share) * _NORMAL) if is_determined else None
     return widths
 
 

@@ -113,11 +113,14 @@ class Answer:
     def in_order(self, scores: Floats) -> Floats:
         """The scores, without quantiles that cross: a higher level has no lower number.
 
-        A model learns each level by itself, so that its quantiles may cross in some rows.
+        A model learns each level by itself, so that its quantiles may cross in some rows. A row
+        with a NaN becomes all NaN, because sorting would give its numbers to other levels.
         """
         if self.kind != "quantiles" or self.is_single:
             return scores
-        return np.take(np.sort(scores, axis=1), self._ranks(), axis=1)
+        ordered = np.sort(scores, axis=1)
+        ordered[np.isnan(ordered[:, -1])] = np.nan
+        return np.take(ordered, self._ranks(), axis=1)
 
     def source(self, scores: Floats, place: int) -> int:
         """Which of the model's own scores of a row ``in_order`` has put at a place."""

@@ -65,7 +65,7 @@ class Manifest:
     def data(self) -> dict[str, Any]:
         """JSON data, which ``manifest_of`` converts back."""
         is_plain = all(each.categories is None and each.tokenizer is None for each in self.columns)
-        is_first = self.answer.is_single and is_plain
+        is_first = self.answer.is_single and not self.answer.names and is_plain
         parts = {} if is_first else {"names": self.answer.names, "width": self.answer.width}
         data = {  # in this order, on which the digest depends
             "format": 3 if self._is_latest else 1 if is_first else 2,

@@ -24,6 +24,7 @@ _DATA = (".json", ".lgb", ".onnx", ".txt", ".ubj", ".xgb")
 _SIGNATURE, _MODEL = "tondo-signature.json", "model"
 CODE = "mlflow-code"
 """The folder for the modules that were logged with ``code_paths``, which a pickle may need."""
+_SAVE_AGAIN = "Save the model again with MLflow, or import the model file itself."
 _FILES = {"xgboost": "data", "lightgbm": "data", "onnx": "data", "sklearn": "pickled_model"}
 """For each flavour whose model is a single file, what names it."""
 _XGBOOST_OPTIONS = (
@@ -63,6 +64,7 @@ def file_in(folder: Path, scratch: Path) -> Path:
     """
     try:
         about = yaml.safe_load((folder / "MLmodel").read_text())
+        _check_layout(about)
         flavours = about["flavors"]
         flavour = next((name for name in _FILES if name in flavours), None)
         file = None if flavour is None else folder / str(flavours[flavour][_FILES[flavour]])
@@ -73,11 +75,15 @@ def file_in(folder: Path, scratch: Path) -> Path:
             f"{folder} is a folder, but not one of MLflow",
             "Give the model file itself, or a folder with an MLmodel file.",
         ) from None
-    except (yaml.YAMLError, AttributeError, KeyError, TypeError, ValueError) as error:
-        raise DamagedData(f"{folder / 'MLmodel'} cannot be read: {error}") from error
+    except (yaml.YAMLError, AttributeError, KeyError, OSError, TypeError, ValueError) as error:
+        why = f"it has no entry {error}" if isinstance(error, KeyError) else error
+        raise DamagedData(f"{folder / 'MLmodel'} cannot be read: {why}", _SAVE_AGAIN) from error
     if file is None or logged is None:
         if "python_function" not in flavours:
-            raise BadInput(f"{folder} has a model that MLflow cannot call: {', '.join(flavours)}")
+            raise BadInput(
+                f"{folder} has a model that MLflow cannot call: {', '.join(flavours)}",
+                "Log it as an mlflow.pyfunc.PythonModel, or import the model file itself.",
+            )
         whole = shutil.make_archive(str(scratch / "model"), "zip", folder)
         return Path(whole).rename(scratch / f"model{ARCHIVE}")
     if folder.resolve() not in file.resolve().parents:
@@ -93,6 +99,22 @@ def file_in(folder: Path, scratch: Path) -> Path:
         for name, module in modules.items():
             archive.write(module, f"{CODE}/{name}")
     return packed
+
+
+def _check_layout(about: Any) -> None:
+    """Raises ValueError unless the flavours and the signature are laid out as MLflow's are."""
+    flavours = about.get("flavors") if isinstance(about, dict) else None
+    if not (flavours and isinstance(flavours, dict)) or not all(
+        isinstance(name, str) and isinstance(settings, dict | None)
+        for name, settings in flavours.items()
+    ):
+        raise ValueError("flavors must map the name of each flavor to its settings")
+    try:
+        for side in ("inputs", "outputs"):
+            specs = json.loads((about.get("signature") or {}).get(side) or "[]")
+            _column_names(specs, has_tensors=True)
+    except (AttributeError, KeyError, TypeError, ValueError):
+        raise ValueError("its signature must have JSON lists of columns or tensors") from None
 
 
 def _code_files(folder: Path, code: str) -> dict[str, Path]:

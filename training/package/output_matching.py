@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from tondo.features.errors import BadInput
@@ -158,6 +159,29 @@ def outputs_remark(names: Sequence[str], answer: Answer) -> str:
             "it was fitted in another order, reorder the label in model.py and import it again"
         )
     return "; ".join(remarks)
+
+
+def levels_remark(names: Sequence[str], answer: Answer) -> str:
+    """Says that a model's quantile levels are assumed; "" if the names of its outputs have them."""
+    if answer.kind != "quantiles":
+        return ""
+    with suppress(BadInput):
+        if names and _match_levels(names, answer):
+            return ""
+    return (
+        "its quantile levels cannot be read from the model, so they are assumed to be "
+        f"{listed(answer.names)}. If it was fitted for others, set quantiles= in model.py to those"
+    )
+
+
+def position_of_parts_remark(names: Sequence[str], answer: Answer) -> str:
+    """Says that the columns of a result count by position; "" if they have names."""
+    if len(answer.names) < 2 or not are_numbered(names) or are_numbered(answer.names):
+        return ""
+    return (
+        f"predict returns columns without names, which are read as {listed(answer.names)}, in this "
+        "order. To match them by name, return a data frame with these columns"
+    )
 
 
 def named_like_label(names: Sequence[str], answer: Answer, options: OutputOptions) -> list[int]:

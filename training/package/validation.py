@@ -9,9 +9,11 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+import numpy as np
 import orjson
 
 from tondo.features.errors import DamagedData, Unfinished
+from tondo.training.package.arrays import Floats
 from tondo.training.package.child import MOST_SECONDS, ask_child
 from tondo.training.package.columns import input_names
 from tondo.training.package.memory import resident_bytes
@@ -65,10 +67,18 @@ def compare_samples(path: Path, digest: str) -> Validation:
     expected = package.manifest.answer.in_order(scores_of(samples))
     by_row = runtime.predict(package.prepare(rows_of(package.plan, samples)))
     by_table = runtime.predict(package.prepare_table(samples))
-    largest = max(difference(expected, by_row), difference(expected, by_table))
+    largest = max(_difference(expected, by_row), _difference(expected, by_table))
     if largest > RECORDED_TOLERANCE:
         raise DamagedData(f"predictions differ from those recorded by {largest:.2g}")
     return Validation(len(expected), largest, resident_bytes(package))
+
+
+def _difference(recorded: Floats, scores: Floats) -> float:
+    """The ``difference``, except that NaN or infinity is right where it was recorded."""
+    if recorded.shape != scores.shape:
+        return float("inf")
+    differs = (recorded != scores) & ~(np.isnan(recorded) & np.isnan(scores))
+    return difference(recorded[differs], scores[differs])
 
 
 def _compare(path: str, digest: str) -> bytes:

@@ -38,6 +38,7 @@ from tondo.training.package.mlflow import Logged
 from tondo.training.package.output_matching import (
     OutputOptions,
     check_positive_output,
+    levels_remark,
     outputs_remark,
 )
 from tondo.training.package.own_code.independence import check_independence
@@ -76,6 +77,7 @@ class _Reading:
     missing_texts: dict[str, str] | None = None
     whole_numbers: Sequence[int] = ()
     best_round: str | None = None
+    levels: Sequence[float] = ()
 
 
 def family_rows(dataset: Dataset) -> FamilyRows:
@@ -140,6 +142,8 @@ def file_model(
         outputs = [outputs[index] for index in match.indexes]
     if not options.logged.outputs:  # those of a signature are matched afterwards
         remarks.append(outputs_remark(outputs, answer))
+    if not reading.levels:
+        remarks.append(levels_remark(options.logged.outputs or outputs, answer))
     if reading.best_round is not None and expected.rounds is None:
         remarks.append(
             f"it stopped early, and predicts with the rounds up to {reading.best_round}; "
@@ -253,11 +257,12 @@ def check_levels(levels: Sequence[float], answer: Answer) -> None:
 def _read_xgboost(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     learner, inputs = read_booster(file)["learner"], _by_input(dataset.columns)
     _check_count(int(learner["learner_model_param"]["num_feature"]), dataset.columns)
-    check_levels(xgboost_files.quantile_levels(learner), dataset.answer)
+    levels = xgboost_files.quantile_levels(learner)
+    check_levels(levels, dataset.answer)
     categories = xgboost_files.stored_categories(learner, lambda at: rows.distinct(inputs[at]))
     attributes = learner.get("attributes", {})
     best = None if "scikit_learn" in attributes else attributes.get("best_iteration")
-    return _Reading(_typed(dataset.columns, categories, rows), best_round=best)
+    return _Reading(_typed(dataset.columns, categories, rows), best_round=best, levels=levels)
 
 
 def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
@@ -265,7 +270,8 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
     for objective in lightgbm_files.field(text, "objective")[:1]:
         lightgbm_files.check_objective(objective, dataset.answer)
     _check_count(len(lightgbm_files.field(text, "feature_names")), dataset.columns)
-    check_levels(lightgbm_files.quantile_levels(text), dataset.answer)
+    levels = lightgbm_files.quantile_levels(text)
+    check_levels(levels, dataset.answer)
     categories = lightgbm_files.stored_categories(text, _by_input(dataset.columns), rows)
     columns = _typed(dataset.columns, categories, rows)
     inputs, is_moved = _by_input(columns), np.zeros(len(rows.table), bool)
@@ -279,7 +285,7 @@ def _read_lightgbm(file: Path, dataset: Dataset, rows: FamilyRows) -> _Reading:
         if is_wrong.any():
             is_moved |= is_wrong
             moved.append(inputs[index].name)
-    return _Reading(columns, remarks=[_rounding_remark(is_moved, moved)])
+    return _Reading(columns, remarks=[_rounding_remark(is_moved, moved)], levels=levels)
 
 
 def _crosses(values: Floats, thresholds: Floats) -> Any:

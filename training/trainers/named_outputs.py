@@ -21,8 +21,10 @@ from tondo.training.package.output_matching import (
     OutputOptions,
     are_numbered,
     check_positive_output,
+    levels_remark,
     match_outputs,
     outputs_remark,
+    position_of_parts_remark,
     unmatched_outputs,
 )
 from tondo.training.package.own_code.archive import read_about, with_about
@@ -81,8 +83,11 @@ def with_named_columns(
         raise
     if import_options is not None:
         is_named = indexes and (options.chosen or not are_numbered(names))
-        remark = outputs_remark([names[index] for index in indexes] if is_named else (), answer)
-        fitted = replace(fitted, remark="; ".join(filter(None, (fitted.remark, remark))))
+        served = [names[index] for index in indexes] if is_named else []
+        remarks = [fitted.remark, outputs_remark(served, answer), levels_remark(served, answer)]
+        if answer.kind == "classes" and not indexes:
+            remarks.append(position_of_parts_remark(names, answer))
+        fitted = replace(fitted, remark="; ".join(filter(None, remarks)))
     elif scores is not None:
         # The choice changes the digest, so it is only recorded where it changes the answers.
         default = default_columns(names, answer.kind, answer.names) or ()

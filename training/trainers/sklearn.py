@@ -18,10 +18,12 @@ from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DamagedData
 from tondo.training.argument_types import check_argument
 from tondo.training.errors import TrainingError
+from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import OTHER, category_codes, input_names
 from tondo.training.package.failures import ENCODER_HINT
 from tondo.training.package.fitted_types import FamilyRows
+from tondo.training.package.output_matching import levels_remark
 from tondo.training.package.own_code import estimator as served
 from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.package.reasons import reason
@@ -30,6 +32,7 @@ from tondo.training.trainers.estimators.forms import (
     Form,
     encoder_categories,
     notable_values,
+    quantile_levels,
     split_thresholds,
 )
 from tondo.training.trainers.estimators.gaps import filled, needed_numbers
@@ -38,7 +41,7 @@ from tondo.training.trainers.estimators.opaque import why_opaque
 from tondo.training.trainers.estimators.probes import ProbedColumn
 from tondo.training.trainers.estimators.readers import Reader, input_names_of, readers_of
 from tondo.training.trainers.estimators.reference import NoAnswer, Reference, check_equal
-from tondo.training.trainers.given import median_remark
+from tondo.training.trainers.given import check_levels, median_remark
 from tondo.training.trainers.own_code import packed_code
 from tondo.training.trainers.port import FittedModel
 
@@ -97,7 +100,18 @@ def fit_sklearn(estimator: Any, dataset: Dataset) -> FittedModel:
     classes = (range(len(answer.names)) or [1]) if is_classifier else None
     names = (input_names_of(estimator) or list(rows)) if is_named else input_names(dataset.columns)
     fitted = model_of(estimator, dataset, Usage(is_named, classes, readers_of(estimator, names)))
-    return replace(fitted, seconds=time.perf_counter() - started)
+    remark = "; ".join(filter(None, (fitted.remark, _fitted_levels_remark(estimator, answer))))
+    return replace(fitted, seconds=time.perf_counter() - started, remark=remark)
+
+
+def _fitted_levels_remark(estimator: Any, answer: Answer) -> str:
+    """Warns unless an estimator is known to have the family's quantile levels."""
+    levels = quantile_levels(estimator) if answer.kind == "quantiles" else []
+    try:
+        check_levels(levels, answer)
+    except BadInput as error:
+        return f"{error.what}. {error.hint}"
+    return "" if levels else levels_remark((), answer)
 
 
 def check_probabilities(estimator: Any) -> None:

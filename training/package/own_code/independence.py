@@ -32,7 +32,7 @@ _ORDERED = (
 
 def check_independence(runtime: Runtime, rows: Matrix, scores: Floats) -> None:
     """Raises BadInput if the ``scores`` of some rows change with their order or their company."""
-    if not _are_same(runtime.predict(rows), scores).all():
+    if not are_same(runtime.predict(rows), scores).all():
         raise BadInput(
             "the model gives other answers when it is asked about the same rows again",
             "Keep no state between calls of predict, and turn off randomness such as dropout.",
@@ -69,7 +69,7 @@ def _with_gaps(rows: Matrix) -> Matrix:
 
 
 def _compare(how: str, scores: Floats, expected: Floats, hint: str) -> None:
-    differs = ~_are_same(scores, expected)
+    differs = ~are_same(scores, expected)
     if differs.any():
         raise BadInput(
             f"the model's answer for a row depends on its batch: {expected[differs][0]:.4g} "
@@ -78,6 +78,7 @@ def _compare(how: str, scores: Floats, expected: Floats, hint: str) -> None:
         )
 
 
-def _are_same(scores: Floats, expected: Floats) -> npt.NDArray[np.bool_]:
+def are_same(scores: Floats, expected: Floats) -> npt.NDArray[np.bool_]:
+    """Which scores are as expected, apart from rounding."""
     size = np.abs(expected[np.isfinite(expected)]).max(initial=0.0)
     return np.asarray(np.isclose(scores, expected, _TOLERANCE, _TOLERANCE * size, equal_nan=True))

@@ -31,6 +31,8 @@ CODE, FILES = "code", "files"
 """The folders with its code, and with what its class loads."""
 NUMBER = "number"
 """The kind of a column whose values are numbers or bools."""
+DECLARED = "declared"
+"""The kind of a column that keeps the type of its values. Only a check in training uses it."""
 UNUSABLE = "predict returned"
 """How the messages about a result of the wrong type, shape or names begin."""
 _POSITIVE = ("1.0", "true", "yes")
@@ -49,7 +51,7 @@ def frame_of(columns: Mapping[str, str], numbers: Any, others: Mapping[str, Sequ
         return pd.DataFrame(numbers, columns=names, copy=False)
     places = iter(range(len(columns)))
     values = {
-        place: numbers[:, next(places)] if kind == NUMBER else _objects(others[name])
+        place: numbers[:, next(places)] if kind == NUMBER else _column(others[name], kind)
         for place, (name, kind) in enumerate(columns.items())
     }
     frame = pd.DataFrame(values, copy=False)
@@ -63,11 +65,11 @@ def _index(*names: str) -> Any:
     return pd.Index(names)
 
 
-def _objects(values: Sequence[Any]) -> Any:
+def _column(values: Sequence[Any], kind: str) -> Any:
     array = np.empty(len(values), object)
     for place, value in enumerate(values):
         array[place] = np.nan if value is None else value
-    return array
+    return np.array(array.tolist()) if kind == DECLARED else array
 
 
 def send(stream: IO[bytes], header: Mapping[str, Any], content: bytes = b"") -> None:

@@ -42,18 +42,18 @@ class OrderedRuntime(Runtime):
     """Another runtime with its quantiles in the order of their levels, so that none cross."""
 
     def __init__(self, runtime: Runtime, answer: Answer) -> None:
-        self._runtime = runtime
+        self.unordered = runtime
         self._answer = answer
         self.is_apart = runtime.is_apart
 
     def predict(self, matrix: Matrix) -> Floats:
-        return self._answer.in_order(self._runtime.predict(matrix))
+        return self._answer.in_order(self.unordered.predict(matrix))
 
     def check(self, matrix: Matrix) -> float:
-        return self._runtime.check(matrix)
+        return self.unordered.check(matrix)
 
     def own_bytes(self) -> int:
-        return self._runtime.own_bytes()
+        return self.unordered.own_bytes()
 
     def trouble(self) -> str:
-        return self._runtime.trouble()
+        return self.unordered.trouble()

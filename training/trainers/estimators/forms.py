@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -129,10 +130,21 @@ def quantile_levels(estimator: Any) -> list[float]:
         return lightgbm_files.quantile_levels(lightgbm_text(estimator))
     if library == "xgboost":
         return xgboost_files.quantile_levels(_learner(estimator))
+    if type(estimator).__module__.startswith("catboost."):
+        return _catboost_levels(estimator.get_all_params().get("loss_function", ""))
     is_linear = type(estimator).__name__ == "QuantileRegressor"
     if library == "sklearn" and (is_linear or getattr(estimator, "loss", "") == "quantile"):
         return [estimator.quantile if hasattr(estimator, "quantile") else estimator.alpha]
     return []
+
+
+def _catboost_levels(loss: str) -> list[float]:
+    """The levels in a loss such as ``MultiQuantile:alpha=0.1,0.9``. The default is the median."""
+    name, _, parameters = loss.partition(":")
+    if name not in ("MAE", "MultiQuantile", "Quantile"):
+        return []
+    alpha = re.search(r"alpha=([^;]+)", parameters)
+    return [float(level) for level in alpha[1].split(",")] if alpha else [0.5]
 
 
 def _splits(reader: Reader) -> Iterator[tuple[int, float]]:

@@ -21,7 +21,7 @@ from tondo.training.package.input_remarks import position_remark
 from tondo.training.package.intake import KINDS, Expected, GivenModel, tried
 from tondo.training.package.lightgbm_files import check_objective
 from tondo.training.package.mlflow import Logged
-from tondo.training.package.output_matching import outputs_remark
+from tondo.training.package.output_matching import levels_remark, outputs_remark
 from tondo.training.package.own_code.values import kinds_of
 from tondo.training.package.parity import FLOAT32_TOLERANCE, difference
 from tondo.training.trainers.estimators.forms import (
@@ -57,8 +57,8 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     """The model of an estimator or a booster. Raises BadInput if it does not fit the family."""
     library, is_booster = Reader(estimator, ()).library, type(estimator).__name__ == "Booster"
     _check_method(options.logged.method, dataset)
-    if dataset.answer.kind == "quantiles":
-        check_levels(quantile_levels(estimator), dataset.answer)
+    levels = quantile_levels(estimator) if dataset.answer.kind == "quantiles" else []
+    check_levels(levels, dataset.answer)
     names = input_names_of(estimator)
     names = names if has_names(names, dataset.inputs) else []
     used = used_names(estimator, names) if names else []
@@ -94,6 +94,8 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     remarks.append(confirm_match(match, dataset.answer, fitted.expected, dataset.validate.label))
     if not options.logged.outputs:  # those of a signature are matched afterwards
         remarks.append(outputs_remark((), dataset.answer))
+    if not levels:
+        remarks.append(levels_remark(options.logged.outputs, dataset.answer))
     if options.fill not in ("", MEDIAN):
         remarks.append(f"--fill {options.fill} has no effect: it is only for ONNX files")
     remarks = [remark for remark in remarks if remark not in fitted.remark]

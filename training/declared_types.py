@@ -1,0 +1,76 @@
+"""Warns about a class that expects booleans or integers, although it gets them as float64."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import numpy as np
+
+from tondo.features.language.types import infer
+from tondo.training.package import Package, Runtime
+from tondo.training.package.arrays import Matrix
+from tondo.training.package.columns import output_types
+from tondo.training.package.file_columns import listed
+from tondo.training.package.own_code.archive import read_about, with_about
+from tondo.training.package.own_code.independence import are_same
+from tondo.training.package.own_code.main import DECLARED
+from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
+from tondo.training.package.own_code.runtime import OwnCodeRuntime
+from tondo.training.package.runtimes import FILES
+
+_ROWS, _VALUES, _SECONDS = 100, 16, 30
+_CONVERSIONS = {"bool": "eq(1)", "int": 'astype("Int64")'}
+"""With a missing value, astype(bool) would give True, and astype(int) an error."""
+
+
+def declared_type_remarks(package: Package, rows: Matrix) -> Iterator[str]:
+    """Names the columns whose declared types would change the answers of a package's code."""
+    file, columns = package.path / FILES["python"], package.manifest.columns
+    about, schema = read_about(file), output_types(package.plan)
+    dtypes = [infer(column.expr, schema) for column in columns]
+    indexes = [index for index, dtype in enumerate(dtypes) if dtype in _CONVERSIONS]
+    # An estimator gets the types that it was fitted on.
+    if not indexes or about["class"] in ("estimator:Estimator", "tondo_estimator:Estimator"):
+        return
+    kinds = about["columns"] | {columns[index].name: DECLARED for index in indexes}
+    sensitive: list[int] = []
+    with TemporaryDirectory() as folder, suppress(CodeFailed, ProcessEnded):
+        copy = Path(folder, file.name)
+        copy.write_bytes(with_about(file.read_bytes(), columns=kinds))
+        with closing(OwnCodeRuntime(copy, package.manifest.answer)) as runtime:
+            sensitive.extend(_sensitive_columns(runtime, rows, indexes))
+    for dtype, conversion in _CONVERSIONS.items():
+        if names := [columns[index].name for index in sensitive if dtypes[index] == dtype]:
+            yield (
+                f"predict gets {listed(names)} as float64, and would answer differently for "
+                f"{dtype}. Convert each to the type that the code expects, as in "
+                f'rows["{names[0]}"].{conversion}, or with astype(float) to keep its answers.'
+            )
+
+
+def _sensitive_columns(runtime: Runtime, rows: Matrix, indexes: Sequence[int]) -> Iterator[int]:
+    """Tries one column at a time, so that an error for one hides nothing about the others."""
+    deadline = time.monotonic() + _SECONDS
+    for index in indexes:
+        sample = _sample(rows, index)
+        if not len(sample) or time.monotonic() > deadline:
+            continue
+        floats = sample.copy()
+        floats[:, indexes] = sample[:, indexes].astype(np.float64)
+        typed = floats.copy()
+        typed[:, index] = sample[:, index]
+        with suppress(CodeFailed):  # then the code was written for floats
+            if not are_same(runtime.predict(typed), runtime.predict(floats)).all():
+                yield index
+
+
+def _sample(rows: Matrix, index: int) -> Matrix:
+    """Rows that have a value in a column, including rare ones such as a flag that is seldom set."""
+    values = rows[:, index].astype(np.float64)
+    present = np.flatnonzero(~np.isnan(values))
+    distinct = present[np.unique(values[present], return_index=True)[1][:_VALUES]]
+    return rows[np.union1d(present[:: 1 + len(present) // _ROWS], distinct)]

@@ -1,0 +1,38 @@
+"""Says where Tondo sorts or labels the numbers of a model that it did not train itself."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tondo.training.package import Package, Runtime
+from tondo.training.package.answer import Answer
+from tondo.training.package.arrays import Matrix
+from tondo.training.package.output_matching import levels_remark, position_of_parts_remark
+from tondo.training.package.own_code.archive import read_about
+from tondo.training.package.own_code.runtime import OwnCodeRuntime
+from tondo.training.package.runtimes import FILES
+from tondo.training.package.runtimes.port import OrderedRuntime
+
+
+def crossing_remarks(runtime: Runtime, answer: Answer, rows: Matrix) -> Iterator[str]:
+    """Counts the test rows whose quantiles are changed by sorting."""
+    if not isinstance(runtime, OrderedRuntime):
+        return
+    scores = runtime.unordered.predict(rows)
+    if count := int((answer.in_order(scores) < scores).any(axis=1).sum()):
+        yield (
+            f"Its quantiles cross or come in another order in {count:,} of the {len(rows):,} test "
+            "rows. Tondo sorts them, so that a higher level never has a lower number."
+        )
+
+
+def unnamed_result_remarks(package: Package, runtime: Runtime) -> Iterator[str]:
+    """Says what is assumed about the result of a project's class, which has predicted already."""
+    runtime = runtime.unordered if isinstance(runtime, OrderedRuntime) else runtime
+    if not isinstance(runtime, OwnCodeRuntime):
+        return
+    if read_about(package.path / FILES["python"])["class"] == "estimator:Estimator":
+        return  # it was fitted on the family's labels
+    names, answer = runtime.result_names(), package.manifest.answer
+    if remark := levels_remark(names, answer) or position_of_parts_remark(names, answer):
+        yield remark
