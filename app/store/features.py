@@ -28,8 +28,7 @@ from tondo.features.language.expressions import fits
 from tondo.features.language.values import checked_value
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
-from tondo.features.offline.column_history import missing_ids
-from tondo.features.offline.column_periods import load_period_remarks
+from tondo.features.offline.column_history import missing_ids, missing_values
 from tondo.features.offline.comparison import overlap_remarks, reload_remarks
 from tondo.features.offline.empty_facts import kept_value_remarks
 from tondo.features.offline.ingest import (
@@ -170,8 +169,7 @@ def _reviewed(
         if not source.has_facts:
             values = {n for v in views for each in v.aggregations.values() for n in each.columns()}
             columns = [name for name in stored.given_columns if name in values]
-            nulls = lake.null_counts(source.table, columns, snapshot=report.snapshot)
-            remarks += load_period_remarks(read, stored.event_time, nulls)
+            remarks += missing_values(read, stored, columns, lake, report.snapshot)
         # Views read only the latest of equal facts, so their copies do no harm.
         if has_several_files and not (source.id_columns or again or (source.has_facts and views)):
             remarks += overlap_remarks(read, stored)

@@ -9,8 +9,9 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.definitions import FeatureView
-from tondo.features.offline.column_periods import column_period_remarks
+from tondo.features.offline.column_periods import column_period_remarks, load_period_remarks
 from tondo.features.offline.lake import Lake, TableInfo
+from tondo.features.offline.load_review import Reader
 from tondo.features.offline.loaded_files import unfilled_columns
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import open_outside
@@ -64,6 +65,16 @@ def missing_ids(source: Source, lake: Lake, snapshot: int) -> Iterator[str]:
         columns = [*_times(source), *source.id_columns]
         counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
         yield from _id_remarks(source, counts)
+
+
+def missing_values(
+    load: Reader, source: Source, columns: Sequence[str], lake: Lake, snapshot: int
+) -> Iterator[str]:
+    """Remarks on the periods of a load in which some columns are empty."""
+    if _table_with_rows(source, lake, snapshot):
+        iceberg: Any = lake
+        counts = iceberg.null_counts(source.table, columns, snapshot=snapshot)
+        yield from load_period_remarks(load, source.event_time, counts)
 
 
 def _table_with_rows(source: Source, lake: Lake, snapshot: int | None) -> TableInfo | None:
