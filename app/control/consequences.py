@@ -123,6 +123,8 @@ class Consequences:
                 "which is no longer updated because its source changed: promote a version that "
                 "was trained on the new one"
             )
+        if not isinstance(view, FeatureView):  # each of its views says whether it is updated
+            return "until a version is served that was trained on the new one"
         return "which is updated until a version is served that was trained on the new one"
 
     @cached_property

@@ -97,6 +97,11 @@ def _ignored_options(definition: object) -> Iterator[tuple[str, str]]:
 
 def feature_problems(feature: Feature) -> Iterator[str]:
     """The warnings about a feature or other expression; each continues its name."""
+    if _is_python_test(feature):
+        yield (
+            "is computed from a constant. Python decides `is None` and `isinstance` itself, "
+            "without the data: write is_null() or is_not_null()."
+        )
     if isinstance(feature, Aggregation):
         if (
             feature.kind == "count"
@@ -113,6 +118,20 @@ def feature_problems(feature: Feature) -> Iterator[str]:
     nodes = (node for expr in expressions for node in walk(expr))
     problems = [text for node in nodes for text in _node_problems(node)]
     yield from dict.fromkeys(problems or (t for expr in expressions for t in dead_conditions(expr)))
+
+
+def _is_python_test(feature: Feature) -> bool:
+    """Whether its value is False, True or 0, as ``col("x") is None`` gives."""
+    value = feature.of if isinstance(feature, Aggregation) else feature
+    while isinstance(value, Call) and value.op == "cast":
+        value = value.args[0]
+    if not isinstance(value, Lit):
+        return False
+    if not isinstance(feature, Aggregation):
+        return value.dtype == "bool"
+    # last(True) says that there was an event, and sum(1) counts them.
+    is_count = value.dtype == "bool" and feature.kind in ("count", "sum")
+    return is_count or value.value == 0 or feature.kind == "mean"
 
 
 def _node_problems(node: Expr) -> Iterator[str]:

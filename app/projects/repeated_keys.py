@@ -22,6 +22,8 @@ def repeated_key_warnings(file: Path, tree: ast.Module) -> list[str]:
                 warnings += _collisions(file, _entries(node.value, variables))
             elif isinstance(node, ast.DictComp):
                 warnings += _unused_loops(file, node)
+            elif isinstance(node, ast.For):
+                warnings += _overwriting_loop(file, node)
         match statement:
             case ast.Assign([ast.Subscript(ast.Name(name), ast.Constant() as key)], value):
                 if name not in _names(value):  # otherwise it refines the entry on purpose
@@ -70,10 +72,46 @@ def _unused_loops(file: Path, node: ast.DictComp) -> Iterator[str]:
         if targets & in_key:
             in_key |= _names(loop.iter)
         elif (in_value := targets & _names(node.value)) and not loop.ifs:
-            yield (
-                f"{file}:{node.lineno}: the key {ast.unparse(node.key)} does not depend on "
-                f"{min(in_value)}, so only the last value is used. Put {min(in_value)} in the key."
-            )
+            yield _same_key_warning(file, node.key, min(in_value))
+
+
+def _overwriting_loop(file: Path, loop: ast.For) -> Iterator[str]:
+    """The same for a ``for`` statement that only assigns to entries of dicts."""
+    varying = _names(loop.target)
+    for statement in _loop_body(loop):
+        if isinstance(statement, ast.For):
+            if _names(statement.iter) & varying:
+                varying |= _names(statement.target)
+            continue
+        match statement:
+            case ast.Assign([ast.Subscript(ast.Name(name), key) as target], value):
+                in_value = varying & _names(value)
+                if in_value and not varying & _names(target) and not _is_read(name, loop):
+                    yield _same_key_warning(file, key, min(in_value))
+            case ast.Assign(targets):
+                varying = varying.union(*map(_names, targets))
+
+
+def _loop_body(loop: ast.For) -> Iterator[ast.stmt]:
+    """The unconditional statements of a loop and of the loops in it."""
+    for statement in loop.body:
+        yield statement
+        if isinstance(statement, ast.For):
+            yield from _loop_body(statement)
+
+
+def _is_read(name: str, loop: ast.For) -> bool:
+    """Whether the loop uses a dict other than to assign to its entries."""
+    nodes = list(ast.walk(loop))
+    stores = [n.value for n in nodes if isinstance(n, ast.Subscript) and type(n.ctx) is ast.Store]
+    return any(isinstance(n, ast.Name) and n.id == name and n not in stores for n in nodes)
+
+
+def _same_key_warning(file: Path, key: ast.expr, variable: str) -> str:
+    return (
+        f"{file}:{key.lineno}: the key {ast.unparse(key)} does not depend on {variable}, so only "
+        f"the last value is used. Put {variable} in the key."
+    )
 
 
 def _names(node: ast.expr) -> set[str]:

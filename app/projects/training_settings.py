@@ -10,7 +10,7 @@ import yaml
 from tondo.app.errors import BadInput
 from tondo.app.times import read_length
 from tondo.features.checks import how_to_write, is_round_in_another_unit
-from tondo.features.durations import Duration, duration
+from tondo.features.durations import SECOND, Duration, duration
 from tondo.features.yaml_text import as_written, read_yaml_text, typed
 
 _NAMES = ("baselines", "without")
@@ -41,7 +41,7 @@ def _read_setting(name: str, text: str) -> Any:
 def _read_half_life(value: Any) -> Any:
     if isinstance(value, str):
         return Duration(read_length(value))
-    if type(value) is int and is_round_in_another_unit(value):
+    if type(value) is int and (0 < value < SECOND or is_round_in_another_unit(value)):
         raise BadInput(
             f"half_life={value} has no unit, and as microseconds it is only {duration(value)}",
             how_to_write(value, as_text=True),

@@ -6,9 +6,11 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
+from tondo.app.control.resources import DEFINITIONS
+
 _MODIFIERS = frozenset({"over", "where", "by", "fill_null", "cast", "clip", "otherwise"})
-_MUTATORS = frozenset({"append", "extend", "pop", "remove", "setdefault", "update"})
-_COPIED_ARGUMENTS = frozenset({"columns", "defaults", "expect", "features", "schema", "views"})
+_MUTATORS = frozenset({"append", "extend", "insert", "pop", "remove", "setdefault", "update"})
+_CONSTRUCTORS = frozenset({*DEFINITIONS, "Expect", "is_in"})
 
 
 def unused_statement_warnings(file: Path, tree: ast.Module) -> Iterator[str]:
@@ -37,8 +39,9 @@ def _late_changes(tree: ast.Module) -> dict[str, int]:
         changes |= {name.id: name.lineno for name in changed if name.id in copied}
         for node in nodes:
             match node:
-                case ast.keyword(argument, ast.Name(variable)) if argument in _COPIED_ARGUMENTS:
-                    copied.add(variable)
+                case ast.Call(ast.Name(callee) | ast.Attribute(attr=callee)):
+                    arguments = ast.walk(node) if callee in _CONSTRUCTORS else ()
+                    copied |= {each.id for each in arguments if isinstance(each, ast.Name)}
                 case ast.Name(variable) if node not in changed:
                     changes.pop(variable, None)
     return changes

@@ -13,11 +13,13 @@ import pyarrow as pa
 import pytest
 
 import tondo as python_api
+import tondo.features as f
 from tests.conftest import Tondo
 from tests.loopback import on_port
 from tests.unit.conftest import DEPLOYMENT, times
 from tests.unit.test_app_unapplied import MODEL, MONITOR, add, resource
 from tondo.app.api.application import build_app
+from tondo.app.control.feature_warnings import feature_problems
 from tondo.app.platform.compose import open_platform
 from tondo.app.projects.loading import load_paths
 from tondo.app.projects.lost_units import lost_unit_warnings
@@ -178,9 +180,9 @@ def test_applying_one_file_names_what_it_no_longer_defines(shop: Path) -> None:
 
 
 @pytest.mark.parametrize("change", ["d['b'] = 1", "d.update(e)", "d |= e", "for k in e: del d[k]"])
-def test_a_dict_that_changes_after_its_last_use_gets_a_warning(change: str) -> None:
+@pytest.mark.parametrize("use", ["FeatureView(features={**d})", "f.FeatureService('s', d)"])
+def test_a_dict_that_changes_after_its_last_use_gets_a_warning(use: str, change: str) -> None:
     """Not if it changes before the view is created, or between two views."""
-    use = "v = FeatureView(features=d)"
     for lines, expected in (([use, change], 1), ([change, use], 0), ([use, change, use], 0)):
         tree = ast.parse("\n".join(lines))
         assert len([*unused_statement_warnings(Path("x.py"), tree)]) == expected
@@ -258,3 +260,20 @@ def test_a_column_name_as_a_choice_gets_a_warning(shop: Path) -> None:
     view = f"v = FeatureView('v', entity=card, source=payments, features={features})"
     add(shop, "definitions.py", f"import tondo.features as f\n{view}")
     assert ["col('card')" in each for each in python_api.open().plan(shop)["warnings"]] == [True]
+
+
+@pytest.mark.parametrize("key", ["'n'", "f'{a}'", "f'{b}'", "f'{a}{b}'", "name"])
+def test_loops_are_reported_exactly_if_they_overwrite_entries(key: str) -> None:
+    """Running them is the reference."""
+    code = f"for a in 'xy':\n for b in 'uv':\n  name = a + b\n  d[{key}] = a, b"
+    entries: dict[str, object] = {}
+    exec(code, {"d": entries})
+    assert bool(repeated_key_warnings(Path("x.py"), ast.parse(code))) == (len(entries) < 4)
+
+
+def test_aggregating_a_python_test_gets_a_warning() -> None:
+    """Constants that count events, or mark that there was one, do not."""
+    missing = f.col("x") is None
+    for feature in (f.mean(missing), f.count(not missing), f.sum(int(missing)), f.lit(missing)):
+        assert "is_null()" in next(feature_problems(feature))
+    assert not [*feature_problems(f.sum(f.lit(1))), *feature_problems(f.last(f.lit(True)))]
