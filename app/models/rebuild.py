@@ -36,8 +36,9 @@ from tondo.training.dataset import TrainingFrame
 from tondo.training.earlier_baseline import with_earlier_baseline
 from tondo.training.gallery import MemoryGallery, ModelVersion
 from tondo.training.package import Package, load_package
-from tondo.training.package.parity import RECORDED_TOLERANCE, difference
+from tondo.training.package.parity import RECORDED_TOLERANCE
 from tondo.training.package.samples import scores_of
+from tondo.training.package.validation import difference_from_recorded
 from tondo.training.provenance import CodeState, code_state, environment
 from tondo.training.run import RunInputs, RunPorts, run_steps
 from tondo.training.trainers.estimators.opaque import trusting_probes
@@ -251,7 +252,7 @@ def _prediction_difference(platform: Platform, version: ModelVersion, rebuilt: P
         stored = load_package(platform.artifacts().path(version.digest), version.digest).samples()
     except (NotFound, DamagedData):
         return ""
-    largest = difference(scores_of(stored), scores_of(rebuilt.samples()))
+    largest = difference_from_recorded(scores_of(stored), scores_of(rebuilt.samples()))
     if not math.isfinite(largest):
         return ""
     rows = f"; their predictions of {stored.num_rows} sample rows"

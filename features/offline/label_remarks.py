@@ -51,10 +51,10 @@ def horizon_remarks(label: Label, lake: Lake, snapshot: int) -> Iterator[str]:
                 break
     # Local midnight is two different times of day in UTC.
     if len(np.unique(times % DAY)) <= 2 < len(times):
-        days = label.horizon // DAY
+        days = label.horizon // DAY  # two more hours also cover a clock change
         yield (
-            f"{time} has whole days, and a label from exactly {days}d after its row is too late. "
-            f"To include that day, use --within {days + 1}d."
+            f"{time} always has the same time of day. If the rows have it too, a label from "
+            f"exactly {days}d later is too late. To include it, use --within {days * 24 + 2}h."
         )
 
 

@@ -114,7 +114,8 @@ def _check_zone(name: str) -> None:
         zoneinfo.ZoneInfo(name)
     except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
         hint = did_you_mean(name, zoneinfo.available_timezones(), "zones") if name else ""
-        if not hint.startswith("Did"):
+        # The names closest to UTC+2 are UTC and Etc/GMT+2, and both mean other offsets.
+        if not hint.startswith("Did") or any(map(str.isdigit, name)):
             hint = "Use a name such as UTC or Europe/Berlin, or the unit of numbers: s, ms, us, ns."
         raise BadInput(f"times={name!r} is not a time zone", hint) from None
 

@@ -381,7 +381,7 @@ def test_labels_with_dates_only_get_a_remark_on_the_last_day(project: Project) -
     out = project.folder / "out.csv"
     options = ["--features", "s_v:sum", "--out", out, "--label", "s:x", "--times", "Etc/GMT+8"]
     options += ["--from", "2024-01-01", "--until", "2024-01-29", "--within"]
-    assert "use --within 4d" in project.tondo("features", "join", *options, "3d").err
+    assert "use --within 74h" in project.tondo("features", "join", *options, "3d").err
     assert pd.read_csv(out)["label"].isna().all()
-    project.tondo("features", "join", *options, "4d")
+    project.tondo("features", "join", *options, "74h")
     assert list(pd.read_csv(out)["label"]) == [1]

@@ -67,13 +67,15 @@ def compare_samples(path: Path, digest: str) -> Validation:
     expected = package.manifest.answer.in_order(scores_of(samples))
     by_row = runtime.predict(package.prepare(rows_of(package.plan, samples)))
     by_table = runtime.predict(package.prepare_table(samples))
-    largest = max(_difference(expected, by_row), _difference(expected, by_table))
+    largest = max(
+        difference_from_recorded(expected, by_row), difference_from_recorded(expected, by_table)
+    )
     if largest > RECORDED_TOLERANCE:
         raise DamagedData(f"predictions differ from those recorded by {largest:.2g}")
     return Validation(len(expected), largest, resident_bytes(package))
 
 
-def _difference(recorded: Floats, scores: Floats) -> float:
+def difference_from_recorded(recorded: Floats, scores: Floats) -> float:
     """The ``difference``, except that NaN or infinity is right where it was recorded."""
     if recorded.shape != scores.shape:
         return float("inf")
