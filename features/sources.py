@@ -144,7 +144,8 @@ class Source(ByValue):
     def __post_init__(self) -> None:
         checked_name("source", self.name)
         for option in ("event_time", "available_at", "sequence", "before_image", "bucket_by"):
-            if isinstance(getattr(self, option), list | set | dict | Expr):
+            value = getattr(self, option)
+            if isinstance(value, list | set | dict | Expr) or getattr(value, "ndim", 0):
                 raise DefinitionError(
                     f"source {self.name!r}: {option}= takes the name of one column",
                     f"Write {option}='some_column'.",
@@ -221,6 +222,7 @@ class Source(ByValue):
         if self.stream is not None and self.stream.startswith(SCHEME):
             set_fields(self, topic=self.stream, stream=self.name)
         if self.topic is not None:
+            check_texts(f"source {self.name!r}", topic=self.topic)
             topic_place(self.name, self.topic)
         if self.stream is not None:
             checked_name("stream", self.stream)

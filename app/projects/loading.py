@@ -28,7 +28,9 @@ from tondo.app.errors import BadInput, DefinitionError, NotFound, TondoError
 from tondo.app.projects import dropped, model_checks, unapplied
 from tondo.app.projects.field_warnings import field_warnings
 from tondo.app.projects.lost_units import lost_unit_warnings
+from tondo.app.projects.model_names import model_name_warnings
 from tondo.app.projects.source_lines import YAML, placed_at, places_of
+from tondo.app.projects.stale_modules import stale_module_warnings
 from tondo.app.projects.unapplied import BIND_DEFINITION, FAMILY, MOVE_MODEL, Unapplied
 from tondo.features.creations import Creation, recording
 from tondo.features.definitions import Entity, FeatureService, FeatureView, RequestView, Source
@@ -82,13 +84,15 @@ def load_paths(
     if paths and not resources:
         raise BadInput(
             f"there is no definition, model or resource to apply in {', '.join(empty)}",
-            " ".join(warnings) or "Pass the project's directory.",
+            " ".join(warnings)
+            or "Pass the project's directory. That also deletes what you removed.",
         )
     warnings += [f"{path} has no definition, model or resource to apply" for path in empty]
     warnings += [line for part in loaded for line in part.warnings]
     models = [model for part in loaded for model in part.models]
     warnings += field_warnings(resources)
     warnings += model_checks.model_warnings(models, resources)
+    warnings += model_name_warnings(models, resources)
     for schedule in (r for r in resources if r.kind == "Schedule" and r.spec["settings"]):
         warnings += model_checks.check_schedule(schedule, _scheduled_model(schedule, models))
     return resources, [each.project for each in loaded if each.whole], warnings
@@ -232,6 +236,8 @@ def _code_warnings(
     for file, module in modules.items():
         warnings += [*unapplied.ineffective_code(file), *dropped.unused_generators(file, module)]
         warnings += lost_unit_warnings(file, unapplied.syntax_tree(file), vars(module))
+    files = {*modules, *(creation.file for creation in creations)}
+    warnings += stale_module_warnings(set().union(*map(unapplied.imported_packages, files)))
     specs = [resource.spec for resource in resources]
     for definition in (each.definition for each in creations):
         if (lines := [*bare_number_warnings(definition)]) and of_definition(

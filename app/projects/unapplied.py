@@ -186,6 +186,11 @@ def _imports(tree: ast.Module) -> Iterator[str]:
             yield from (f"{module}.{each.name}" if module else each.name for each in node.names)
 
 
+def imported_packages(file: Path) -> set[str]:
+    """The top-level names that a file imports."""
+    return {name.partition(".")[0] for name in _imports(syntax_tree(file))}
+
+
 def _imported(trees: Mapping[Path, ast.Module], executed: Collection[Path]) -> set[Path]:
     """The executed files, and those that they import directly or indirectly."""
     reached, new = set[Path](), trees.keys() & executed

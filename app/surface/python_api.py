@@ -15,6 +15,7 @@ from tondo.app.control.names import STORED
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.projects import applying
 from tondo.app.surface.installation import Installation
+from tondo.app.surface.installation.arguments import project_paths
 from tondo.app.surface.installation.calls import with_warnings
 from tondo.app.surface.progress import Advance, no_progress, progress
 from tondo.app.surface.results import Result
@@ -80,14 +81,12 @@ class Store(Installation):
         return self._planned(applying.diff_resources, paths)
 
     def _planned(self, plan: Callable[..., Any], paths: Iterable[str | Path]) -> Result:
-        resources, whole, warnings = applying.load(self._platform, [*map(Path, paths)])
+        resources, whole, warnings = applying.load(self._platform, project_paths(paths))
         return Result(with_warnings(plan(self._platform, resources, whole), warnings))
 
     def apply(self, *paths: str | Path, reason: str = "") -> Result:
         """Applies definitions and resources from project directories or files."""
-        with applying.change(
-            self._platform, [Path(path) for path in paths], "tondo.apply"
-        ) as change:
+        with applying.change(self._platform, project_paths(paths), "tondo.apply") as change:
             return Result(change.planned if change.is_empty else change.apply(reason=reason))
 
     def watch(self, since: str = "now") -> Iterator[Result]:

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import ast
+import importlib
 import itertools
 import math
+import os
 import re
 import shutil
+import sys
 from pathlib import Path
 
 import pyarrow as pa
@@ -277,3 +280,30 @@ def test_aggregating_a_python_test_gets_a_warning() -> None:
     for feature in (f.mean(missing), f.count(not missing), f.sum(int(missing)), f.lit(missing)):
         assert "is_null()" in next(feature_problems(feature))
     assert not [*feature_problems(f.sum(f.lit(1))), *feature_problems(f.last(f.lit(True)))]
+
+
+def test_an_edited_shared_module_is_reported_until_it_is_reloaded(
+    shop: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A notebook would otherwise apply the old code as unchanged."""
+    add(shop.parent, "lib/shared_limits.py", "DAYS = 7")
+    add(shop, "definitions.py", "from shared_limits import DAYS")
+    monkeypatch.syspath_prepend(shop.parent / "lib")
+    store = python_api.open()
+    assert store.plan([shop])["warnings"] == []
+    os.utime(shop.parent / "lib/shared_limits.py", (1, 1))
+    assert ["earlier code" in each for each in store.plan(shop)["warnings"]] == [True]
+    importlib.reload(sys.modules["shared_limits"])
+    assert store.plan(shop)["warnings"] == []
+    del sys.modules["shared_limits"]
+
+
+@pytest.mark.parametrize(("typo", "count"), [("", 0), ("z", 4)])
+def test_columns_of_models_and_monitors_are_checked(shop: Path, typo: str, count: int) -> None:
+    """Before a training or a check fails on them."""
+    names = f"without=['spending:mean_3h{typo}'], segments=['card{typo}']"
+    model = SLOW.format(f"spine=Spine('lake.payments', label='amount'), {names}")
+    add(shop, "models/slow/model.py", f"from tondo.training import *\nMODEL = {model}")
+    spec = f"{{family: shop.slow, columns: ['spending{typo}:*', score], segment: card{typo}}}"
+    add(shop, "x.yaml", resource("Monitor", spec))
+    assert ["no declared column" in each for each in load_paths([shop])[2]] == [True] * count

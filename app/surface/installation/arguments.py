@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from datetime import date, datetime, timedelta
 from decimal import Decimal
+from os import PathLike
 from pathlib import Path
 from typing import Any, TypedDict, cast
 from uuid import UUID
@@ -148,3 +149,16 @@ def length_text(length: Length | None) -> str | None:
     if exact % MILLISECOND:
         raise BadInput(f"{exact} µs is not a whole number of milliseconds", "Round it.")
     return f"{exact // MILLISECOND}ms"
+
+
+def project_paths(arguments: Iterable[object]) -> list[Path]:
+    """The paths of projects or files, each given as an argument of its own or in a list."""
+    paths = []
+    for argument in arguments:
+        if isinstance(argument, list | tuple):
+            paths += project_paths(argument)
+        elif isinstance(argument, str | PathLike):
+            paths.append(Path(argument))
+        else:
+            raise BadInput(f"{argument!r:.60} is not a path", "Pass the project's directory.")
+    return paths

@@ -94,7 +94,8 @@ class Calls(ABC):
         from tondo.app.control.documents import document_of
         from tondo.app.control.resources import Stored
         from tondo.app.projects.loading import load_paths
+        from tondo.app.surface.installation.arguments import project_paths
 
-        resources, whole, warnings = load_paths([*map(Path, paths)], self._known_views())
+        resources, whole, warnings = load_paths(project_paths(paths), self._known_views())
         documents = [document_of(Stored(each, 0, 0, 0, 0)) for each in resources]
         return {"resources": documents, "whole": whole}, warnings

@@ -1,0 +1,68 @@
+"""Finds names in models and monitors that match nothing, and would fail a later run."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from typing import TYPE_CHECKING
+
+from tondo.app.control.definitions import library_of
+from tondo.app.control.resources import Resource
+from tondo.app.errors import TondoError
+from tondo.features.library import Library
+from tondo.features.naming import did_you_mean
+from tondo.features.plan import ServicePlan, resolve
+from tondo.features.sources import Source
+
+if TYPE_CHECKING:
+    from tondo.training.canvas import CanvasModel
+
+
+def model_name_warnings(
+    models: Sequence[CanvasModel], resources: Sequence[Resource]
+) -> Iterator[str]:
+    """The warnings about models whose features are all among the resources."""
+    if not models:
+        return
+    monitors = [each for each in resources if each.kind == "Monitor"]
+    with suppress(TondoError):  # definitions may need tables, or those of other projects
+        library = library_of(resources)
+        for model in models:
+            watching = [each for each in monitors if each.spec["family"] == model.family]
+            if watching or model.without or model.segments:
+                with suppress(TondoError):
+                    yield from _warnings(model, watching, library)
+
+
+def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library) -> Iterator[str]:
+    plan, address = resolve(library, model.service), f"ModelFamily/{model.family}"
+    outputs = [output.column for output in plan.outputs]
+    yield from _unmatched(f"{address}: without", model.without, [*(model.columns or outputs)])
+    spine = _spine_columns(model, library, plan)
+    if spine:
+        yield from _unmatched(f"{address}: segments", model.segments, [*spine, *outputs])
+    for monitor in monitors:
+        # Other names may be those of scores, which depend on the trained version.
+        features = [name.partition("[")[0] for name in monitor.spec["columns"] if ":" in name]
+        yield from _unmatched(f"{monitor.address}: columns", features, outputs)
+        if spine and (segment := monitor.spec["segment"]):
+            yield from _unmatched(f"{monitor.address}: segment", [segment], [*spine, *outputs])
+
+
+def _spine_columns(model: CanvasModel, library: Library, plan: ServicePlan) -> list[str]:
+    """The declared columns of the model's rows; none if no source declares them."""
+    definitions = (model.spine.table, *library.definitions())
+    sources = [d for d in definitions if isinstance(d, Source) and d.table == model.spine.place]
+    if not sources or not all(source.schema for source in sources):
+        return []
+    return [*(name for source in sources for name in source.columns), *plan.key_columns, "label"]
+
+
+def _unmatched(field: str, patterns: Sequence[str], columns: Sequence[str]) -> Iterator[str]:
+    for pattern in patterns:
+        if not any(fnmatchcase(column, pattern.replace(":", "__")) for column in columns):
+            hint = did_you_mean(
+                pattern, [name.replace("__", ":", 1) for name in columns], "columns"
+            )
+            yield f"{field} has {pattern!r}, which matches no declared column. {hint}"

@@ -1,0 +1,30 @@
+"""Notices edits to shared modules outside a project, which Python imports only once per process."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from importlib.machinery import ModuleSpec
+
+_first_seen: dict[str, tuple[ModuleSpec, int]] = {}
+"""Each module's spec, which a reload replaces, and the time of its file when it was first used."""
+
+
+def stale_module_warnings(packages: Collection[str]) -> Iterator[str]:
+    """Warnings for the modules of these packages that were edited since a project used them."""
+    shared = {*packages} - {"tondo", *sys.stdlib_module_names}
+    for name, module in list(sys.modules.items()):
+        spec = getattr(module, "__spec__", None) if name.partition(".")[0] in shared else None
+        if spec is None or not spec.origin or "site-packages" in spec.origin:
+            continue
+        with suppress(OSError):
+            modified = os.stat(spec.origin).st_mtime_ns
+            if name not in _first_seen or _first_seen[name][0] is not spec:
+                _first_seen[name] = spec, modified
+            elif _first_seen[name][1] != modified:
+                yield (
+                    f"{spec.origin} has changed, but this process still uses its earlier code. "
+                    "Restart Python, or use the command tondo apply."
+                )
