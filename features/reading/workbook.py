@@ -22,6 +22,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.layout import LaidOut, layout_of
 from tondo.features.reading.names import plain
 from tondo.features.reading.piece import Piece
+from tondo.features.reading.workbook_dates import swapped_date_remarks
 from tondo.features.reading.workbook_xml import Masks, lost_cells, masks_of, shown
 
 _SAMPLE_ROWS = 1_000
@@ -56,15 +57,15 @@ class SheetRows(LaidOut):
         every = _texts(self.file, self.sheet, self.layout.decimal or ".", self.masks)
         rows = list(itertools.islice(every, self.layout.lines, None))
         places = range(len(self.names))
-        piece = self.piece(
-            names,
-            [
-                pa.array([row[p] or None if p < len(row) else None for row in rows], pa.string())
-                for p in places
-            ],
-        )
+        columns = [
+            pa.array([row[p] or None if p < len(row) else None for row in rows], pa.string())
+            for p in places
+        ]
+        piece = self.piece(names, columns)
         read = {self.names.index(name) for name in names}
-        remarks = (*self._check_lost_cells(read), *self._merged_cell_remarks(read))
+        remarks = [*self._check_lost_cells(read), *self._merged_cell_remarks(read)]
+        for place in sorted(read):
+            remarks += swapped_date_remarks(self.file.name, self.names[place], columns[place])
         yield replace(piece, remarks=(*piece.remarks, *remarks))
 
     def _check_lost_cells(self, columns: Set[int]) -> list[str]:

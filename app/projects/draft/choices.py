@@ -10,6 +10,7 @@ import numpy as np
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.assumptions import column_assumptions, label_assumption
 from tondo.app.projects.draft.effects import require_kept, require_key, require_links
+from tondo.app.projects.draft.forecast_notes import forecast_notes
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
 from tondo.app.projects.draft.horizons import Separation, named_horizon, separate
 from tondo.app.projects.draft.ids import as_key, is_category, is_named_id
@@ -26,6 +27,7 @@ from tondo.app.projects.draft.outcomes import Outcome, outcome_of
 from tondo.app.projects.draft.related import Related
 from tondo.app.projects.draft.routes import Routes, find_routes
 from tondo.app.projects.draft.row_counts import join_notes
+from tondo.app.projects.draft.running_outcomes import without_running_outcomes
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.series import series_key
 from tondo.app.projects.draft.series_gaps import absent_period_notes
@@ -145,6 +147,8 @@ def choose(
             main, series = main.as_one_series(), (SERIES,)
             routes.changes.setdefault(name, []).append(f"has the column {SERIES} as its key")
         ids |= set(series)
+        for note in forecast_notes(main, series, time, ahead):
+            screening.note(note)
         if outcome.column.dtype != "str":
             for note in absent_period_notes(main, series, time, label):
                 screening.note(note)
@@ -159,6 +163,7 @@ def choose(
     totals = LifetimeTotals(main, time, outcome, routes)
     if not ahead:
         columns = without_totals(main, columns, id_keys, routes, totals, screening)
+        columns = without_running_outcomes(main, columns, time, id_keys, screening)
     possible = _with_possible_ids(routes, main, columns, ids)
     related = Related(main, times, possible, screening, totals)
     facts = related.facts

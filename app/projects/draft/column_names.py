@@ -35,7 +35,9 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
         names = [f"{table.name}.{name}" if is_spread else name for table, name in matches]
         what = "is in several tables" if is_spread else "matches several columns"
         choices = " or ".join(map(shlex.quote, names))
-        raise BadInput(f"{spelling!r} {what}", f"Write {option} {choices}.")
+        raise BadInput(
+            f"{spelling!r} {what}", f"{_odd_file(tables, matches[0][0])}Write {option} {choices}."
+        )
     table, name = matches[0]
     if name not in table.columns:
         raise BadInput(
@@ -43,6 +45,20 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
             f"Correct the file, or name another column with {option}.",
         )
     return table, table.columns[name]
+
+
+def _odd_file(tables: Sequence[Table], table: Table) -> str:
+    """A sentence on the file that keeps numbered files from being one table, or ""."""
+    series = [t for t in tables if re.sub(r"\d", "", t.name) == re.sub(r"\d", "", table.name)]
+    shapes = [set(each.headers) for each in series]
+    usual = max(shapes, key=shapes.count)
+    odd = max(series, key=lambda each: len(usual ^ set(each.headers)))
+    if set(odd.headers) == usual:
+        return ""
+    return (
+        f"{odd.path.name} has other columns than {series[shapes.index(usual)].path.name}, so each "
+        "file is a table until their headers match. "
+    )
 
 
 def _matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:

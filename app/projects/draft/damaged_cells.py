@@ -8,7 +8,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.projects.draft.findings import RARE, Finding
+from tondo.app.projects.draft.findings import MOSTLY, RARE, Finding
+from tondo.app.projects.draft.key_names import may_say_id
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.training.leaks import is_named_like_an_id
 
@@ -73,3 +74,17 @@ def huge_number_notes(file: str, rows: pa.Table) -> Iterator[str]:
                 f"Check: {file}: {name} is {cells}{more}. Such numbers are too large for a model, "
                 "and spoil sums and means. Correct or empty those cells, and run init again."
             )
+
+
+def fractional_id_notes(file: str, rows: pa.Table) -> Iterator[str]:
+    """A note for each id that has some fractions left, as a Parquet column of floats may."""
+    for name, values in zip(rows.column_names, rows.columns, strict=True):
+        if pa.types.is_floating(values.type) and may_say_id(name):
+            floats = values.to_numpy()
+            fractions = np.flatnonzero(np.floor(floats) < floats)
+            if 0 < len(fractions) <= (1 - MOSTLY) * (len(values) - values.null_count):
+                yield (
+                    f"Check: {file}, row {fractions[0] + 1}: {name} is {floats[fractions[0]]}, so "
+                    "the column is read as a quantity, and links nothing. If it is an id, correct "
+                    "its fractions and run init again."
+                )

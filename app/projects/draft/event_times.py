@@ -22,6 +22,7 @@ from tondo.features.durations import DAY
 _NEAR = 60 * DAY
 """Times of one event are this close; others, such as a signup date, describe the entity."""
 _NEARLY_ALL = 0.98
+_SAMPLE = 20_000
 _BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
 _DEATH = re.compile(r"death|deceased|(^|_)(dod|died)(_|$)")
 _UPDATE = re.compile(r"update|modif|export|extract|(^|_)(loaded|synced|etl)(_|$)")
@@ -50,9 +51,28 @@ def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
     times = [column for column in times if not is_update_time(column.name)] or times
     times = [column for column in times if not _END.search(column.name)] or times
     times = [column for column in times if column.known >= _NEARLY_ALL * table.rows] or times
+    times = [c for c in times if not any(is_period_of(c, other) for other in times)]
     middle = {column.name: float(np.median(column.times)) for column in times}
     recent = [name for name in middle if max(middle.values()) - middle[name] < _NEAR]
     return min(recent, key=lambda name: middle[name], default="")
+
+
+def is_period_of(column: Column, time: Column) -> bool:
+    """Whether a column only has the hour, day, week, month or year of a finer time."""
+    if not 1 < column.distinct < time.distinct:
+        return False
+    some = slice(None, None, max(1, len(time.values) // _SAMPLE))
+    periods, times = numbers(column)[some], numbers(time)[some]
+    rows = np.flatnonzero(~np.isnan(times - periods))
+    if not len(rows):
+        return False
+    length = 1.12 * np.diff(np.unique(column.times)).min()  # February is that much shorter
+    low, middle, high = np.quantile((times - periods)[rows], [0.01, 0.5, 0.99])
+    if high - low > length or abs(middle) > length:
+        return False
+    # Periods follow each other without overlap, apart from a mistyped cell.
+    steps = np.diff(periods[rows[np.lexsort((-periods[rows], times[rows]))]])
+    return bool((steps < 0).sum() <= 0.1 * (steps > 0).sum())
 
 
 def is_update_time(name: str) -> bool:

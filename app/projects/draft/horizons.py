@@ -24,7 +24,7 @@ from tondo.app.projects.draft.outcomes import Outcome
 from tondo.app.projects.draft.periods import has_room
 from tondo.app.projects.draft.split_notes import group_split_notes
 from tondo.app.projects.draft.tables import Table
-from tondo.features.durations import DAY, HOUR, SECOND
+from tondo.features.durations import DAY, HOUR, MILLISECOND, SECOND
 from tondo.training.leaks import explained
 
 _MINUTE = 60 * SECOND
@@ -122,8 +122,9 @@ def duration_text(length: int) -> str:
 
 
 def duration_parts(length: int) -> tuple[int, str]:
-    """A horizon as a number of days, hours or minutes."""
-    units = {"days": DAY, "hours": HOUR, "minutes": _MINUTE}
+    """A horizon as a number of its largest whole unit."""
+    units = {"days": DAY, "hours": HOUR, "minutes": _MINUTE, "seconds": SECOND}
+    units |= {"milliseconds": MILLISECOND, "microseconds": 1}
     unit = next(name for name, size in units.items() if length % size == 0)
     return length // units[unit], unit
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.projects.draft.event_times import later_share
+from tondo.app.projects.draft.event_times import is_period_of, later_share
 from tondo.app.projects.draft.ids import is_row_id
 from tondo.app.projects.draft.leaks import GroupOutcomes, comes_with
 from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
@@ -100,6 +100,8 @@ def _leak(
 
 def _useless(table: Table, column: Column, time: str) -> str:
     if time and column.dtype == "time":
+        if is_period_of(column, table.columns[time]):
+            return f"it is only a rounded form of {time}"
         if (share := later_share(column, table.columns[time], or_equal=True)) > 0.5:
             return f"it is not before {time} in {share:.0%} of the rows that have both"
         if later_share(column, table.columns[time]) > _OFTEN:

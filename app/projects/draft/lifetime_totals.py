@@ -7,8 +7,8 @@ known. If it is their total, more in one part means less in the other.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
 
 import numpy as np
 import pyarrow.compute as pc
@@ -97,6 +97,11 @@ class _Aggregates:
     means: Sequence[_Aggregate]
     others: Sequence[_Aggregate]
 
+    def without(self, names: Collection[str]) -> _Aggregates:
+        """All but the aggregates with these names."""
+        means = [each for each in self.means if each.name not in names]
+        return replace(self, means=means, others=[a for a in self.others if a.name not in names])
+
     def match(self, values: Floats, *, is_quantity: bool) -> str:
         """The name of the aggregate from which the entities' values follow; "" if there is none."""
         # The mean rank in a race follows from the number of starters, who are all known.
@@ -152,8 +157,9 @@ class LifetimeTotals:
         if is_number(column) or is_category:
             if key not in self._aggregates:
                 self._aggregates[key] = [*self._of_main(key), *self._of_linked_tables(key)]
+            copies = self._copies(column)
             for aggregates in self._aggregates[key]:
-                if name := aggregates.match(
+                if name := aggregates.without(copies).match(
                     by_entity[:_MOST_ENTITIES], is_quantity=not is_category
                 ):
                     rows = "later ones" if self._time else "the one to predict"
@@ -166,6 +172,21 @@ class LifetimeTotals:
         if key not in self._end_rows:
             self._end_rows[key] = EndRows(self._main, self._time, self._outcome, key)
         return self._end_rows[key]
+
+    def _copies(self, column: Column) -> set[str]:
+        """The aggregates of a column of ``main`` itself, in any coding.
+
+        A value that rarely changes resembles its own mean, but is not computed from it.
+        """
+        main, values = self._main, numbers(column)
+        if main.columns.get(column.name) is not column:
+            return set()
+        return {
+            _aggregate_name(main, name)
+            for name, other in main.columns.items()
+            if other.distinct == column.distinct and name != self._outcome.column.name
+            if other is column or abs(correlation(values, numbers(other))) > 1 - 1e-9
+        }
 
     def _of_main(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
         main, codes = self._main, self._codes[key]
@@ -219,7 +240,7 @@ def _aggregates(
     rows = f"all rows of {table.name}"
     means, others = [], []
     for column in columns_of(table, names[:_MOST_COLUMNS]):
-        name = f"{column.name} of {rows}"
+        name = _aggregate_name(table, column.name)
         parts = [
             numbers(Column(name, "bool", pc.equal(column.values, text)))
             for text in counted_values(column)
@@ -244,6 +265,10 @@ def _aggregates(
     counts = events.aggregate(name, "sum", ones, is_after)
     random_counts = events.aggregate(name, "sum", further, is_drawn)
     return _Aggregates(events.sizes, counts, random_counts, means, others)
+
+
+def _aggregate_name(table: Table, column: str) -> str:
+    return f"{column} of all rows of {table.name}"
 
 
 def _informative(values: Floats) -> int:

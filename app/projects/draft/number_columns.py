@@ -13,7 +13,8 @@ import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.damaged_cells import ROUNDED
-from tondo.app.projects.draft.findings import MOSTLY, Finding, Values
+from tondo.app.projects.draft.findings import MOSTLY, RARE, Finding, Values
+from tondo.app.projects.draft.key_names import may_be_a_count, may_say_id
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import without_unit
@@ -76,6 +77,10 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         short = values.texts.filter(pc.match_substring_regex(values.texts, r"^\de\+0\d$"))
         finding.read_as |= {text: str(int(float(text))) for text in short.to_pylist()}
     finding.read_as_empty(raw, [*errors, *values.placeholders], "not a number")
+    if not unit and (is_named_like_an_id(raw.name) or _names_a_key(raw.name)):
+        finding.read_as_empty(
+            raw, _stray_fractions(values, column, finding), "not a whole number like the other ids"
+        )
     texts = values.without(finding.read_as)
     fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())
     if _parses(column, pa.concat_arrays([texts, fixed]), "int"):
@@ -89,6 +94,19 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         finding.read_as_empty(raw, unsigned.to_pylist(), "not a percentage")
         finding.notes.append(f"{raw.name} has percentages: 12% is read, and requested, as 0.12.")
     return finding
+
+
+def _names_a_key(name: str) -> bool:
+    return may_say_id(name) and not may_be_a_count(name)
+
+
+def _stray_fractions(values: Values, column: Column, finding: Finding) -> list[str]:
+    """The few numbers with a fraction among many whole ones."""
+    texts = values.without(finding.read_as)
+    floats = cast_column(column, texts, "float")
+    fractions: list[str] = texts.filter(pc.not_equal(pc.floor(floats), floats)).to_pylist()
+    are_few = len(fractions) <= _FEW_VALUES and values.rows_with(fractions) <= RARE * values.rows
+    return fractions if are_few else []
 
 
 def _unit(values: Values) -> str:

@@ -24,6 +24,7 @@ from tondo.app.projects.draft.event_times import (
 )
 from tondo.app.projects.draft.ids import is_category
 from tondo.app.projects.draft.key_names import is_own_key
+from tondo.app.projects.draft.key_values import screen_key_values
 from tondo.app.projects.draft.leaks import GroupOutcomes
 from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.measures import (
@@ -156,6 +157,8 @@ class Related:
 
     def _add(self, table: Table, join: Join) -> None:
         time = time_of_events(table)
+        if not is_unique(table, join.other_columns):
+            screen_key_values(table, join.other_columns, self._screening)
         if validity := find_validity(table, join.other_columns):
             self._add_versions(table, join, validity)
             return

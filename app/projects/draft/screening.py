@@ -13,7 +13,7 @@ class Screening:
     """Collects what is ``left_out`` with the reasons, and ``notes`` for the user.
 
     Columns are reported under the names that they have in the user's files: ``origins`` maps the
-    columns of prepared tables to those. ``suspects`` are left out as possible leaks.
+    columns of prepared tables to those. ``suspects`` are left out as leaks or as misleading.
     """
 
     def __init__(

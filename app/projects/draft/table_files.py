@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from tondo.app.errors import BadInput
 from tondo.features.reading.files import (
     COMPRESSED,
     KINDS,
@@ -26,6 +27,8 @@ _PERIODS = frozenset({"q", "h", "w", "kw", "week", "month", "part", "chunk", "ba
 """Words that come before the number of a period or part."""
 _VERSION = re.compile(r"\(\d+\)$|(?<![a-z])(?:v|ver|version|rev|copy)[ _-]?\d+")
 """Such files are probably copies of each other, and joining them would double their rows."""
+_VALUE = re.compile(r"-?\d[-+\d.,:/ TZ]*")
+"""A number or a time."""
 _SHARED = 0.6
 """The share of all their columns that files must have in common to be one table."""
 
@@ -50,6 +53,7 @@ def table_files(paths: Iterable[Path], format: Format) -> list[TableFiles]:
     series: dict[str, list[TableFiles]] = {}
     for place in places.values():
         files = list(map(data_file, _files_in(place))) if place.is_dir() else []
+        _require_headers(files, format)
         table = TableFiles(_name(_stem(place)), place, files or data_files([place]))
         series.setdefault(_series_name(place), []).append(table)
     return [table for name, parts in series.items() for table in _joined(name, parts, format)]
@@ -111,9 +115,23 @@ def _joined(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[
         {plain(column) for column in open_file(part.files[0], format, {}).names} for part in parts
     ]
     if any(len(first & other) < _SHARED * len(first | other) for other in others):
+        _require_headers([part.files[0] for part in parts], format)
         return parts
     files = sorted((file for part in parts for file in part.files), key=lambda file: file.path)
     return [TableFiles(name, files[0].path, files)]
+
+
+def _require_headers(files: Sequence[DataFile], format: Format) -> None:
+    """Raises BadInput if a file starts with values where another of its width has names."""
+    headers = [(file, open_file(file, format, {}).names) for file in files if file.kind != "json"]
+    named = {len(row): (file, row) for file, row in headers if not any(map(_VALUE.fullmatch, row))}
+    for file, row in headers:
+        other, names = named.get(len(row), (file, row))
+        if any(map(_VALUE.fullmatch, row)) and not any(set(row) & set(names)):
+            raise BadInput(
+                f"{file.name} seems to have no header: it starts with {', '.join(row[:3])}",
+                f"Add the header of {other.name} to it: {', '.join(names)}.",
+            )
 
 
 def _without_endings(path: Path) -> Path:

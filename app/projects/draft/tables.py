@@ -20,6 +20,7 @@ from tondo.app.projects.draft.damaged_cells import (
     SCIENTIFIC,
     damaged_code_notes,
     first_cell,
+    fractional_id_notes,
     huge_number_notes,
 )
 from tondo.app.projects.draft.file_differences import (
@@ -214,6 +215,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     notes += range_notes(by_file)
     for file in (file for file in files if file.path in by_file):
         notes += huge_number_notes(file.name, by_file[file.path])
+        notes += fractional_id_notes(file.name, by_file[file.path])
     notes += unread_part_notes(files, format)
     if len(files) > 1:
         first, last = files[0].name, files[-1].name

@@ -1,0 +1,41 @@
+"""Recognizes dates that a spreadsheet converted with day and month in the wrong order."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+_DATE_CELL = r"^\d{4}-(?P<first>\d\d)-(?P<second>\d\d)(?:T|$)"
+_TEXT = r"^\s*(?P<first>\d\d?)[-./](?P<second>\d\d?)[-./](?:\d\d){1,2}(?:[\s,T]|$)"
+_MONTHS = 12
+_MOSTLY = 0.9
+"""Some cells may have been corrected or added by hand."""
+
+
+def swapped_date_remarks(file: str, name: str, texts: pa.Array) -> Iterator[str]:
+    """A remark if the dates that fit both orders are date cells, and the others are text."""
+    is_text = pc.match_substring_regex(texts, _TEXT)
+    if not is_text.true_count:
+        return
+    unconverted, converted = _parts(texts, _TEXT), _parts(texts, _DATE_CELL)
+    unambiguous = sum(max(parts) > _MONTHS for parts in unconverted)
+    ambiguous = [parts for parts in converted if max(parts) <= _MONTHS]
+    if (
+        unambiguous >= _MOSTLY * len(unconverted)
+        and len(ambiguous) >= _MOSTLY * len(converted)
+        and any(month != day for month, day in ambiguous)
+    ):
+        yield (
+            f"{file}: day and month of {name} may be swapped in {len(ambiguous):,} of its rows. "
+            f"Days up to 12 are date cells, but later ones, such as "
+            f"{texts.filter(is_text)[0].as_py()!r}, are text, as when a spreadsheet expects the "
+            "other order. Use the original export, or import it again with the right order"
+        )
+
+
+def _parts(texts: pa.Array, pattern: str) -> list[tuple[int, int]]:
+    """The day and month of each text that matches, in the order in which it has them."""
+    matches = pc.extract_regex(texts, pattern).drop_null().to_pylist()
+    return [(int(match["first"]), int(match["second"])) for match in matches]
