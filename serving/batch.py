@@ -16,14 +16,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.features.errors import BadInput, DamagedData, TondoError
+from tondo.features.errors import BadInput, DamagedData
 from tondo.features.offline.exchange import Place, read_place, write_parts
 from tondo.features.offline.lake_files import file_system
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.staged_join import Runner
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
-from tondo.training.package.failures import prediction_failure
+from tondo.training.package.scoring import score_table
 
 ADDED = (PREDICTION, "model_family", "model_version", "model_digest", "run")
 """The columns that are added to the rows. Models of classes also add the most probable one."""
@@ -75,13 +75,8 @@ def predict_file(model: BatchModel, joined: Place, out: Path, scratch: Place, ru
 def predict_table(model: BatchModel, table: pa.Table) -> pa.Table:
     """Returns the rows with their predictions instead of their features."""
     package, runtime = _opened(model.find(model.digest), model.digest)
-    matrix, name = package.prepare_table(table), f"{model.family}:{model.version}"
-    try:
-        scores = runtime.predict(matrix)
-    except (TondoError, MemoryError):
-        raise
-    except Exception as error:  # each library has its own errors
-        raise prediction_failure(name, error) from error
+    name = f"{model.family}:{model.version}"
+    scores = score_table(name, package, runtime, table)
     if why := package.manifest.answer.why_invalid(scores):
         raise DamagedData(
             f"{name} failed: {why}",

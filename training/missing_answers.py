@@ -1,4 +1,4 @@
-"""Warns about a model that answers NaN or infinity."""
+"""Warns about a model that answers NaN or infinity, or fails for a missing value."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from tondo.training.dataset import Dataset
 from tondo.training.package import Runtime
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.package.file_columns import listed
+from tondo.training.package.own_code.failing_columns import failing_indexes
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
 
 
@@ -29,13 +30,27 @@ def missing_answer_remarks(
         return
     gaps = np.repeat(dataset.test.matrix[:1], len(dataset.columns), axis=0)
     np.fill_diagonal(gaps, None)
-    with suppress(CodeFailed, ProcessEnded):  # an error is visible without a warning
+    with suppress(CodeFailed, ProcessEnded):  # see failing_gap_remarks
         columns = [dataset.columns[row] for row in _unanswered(runtime.predict(gaps))]
         # A column that ends with fill_null is never missing.
         if names := [c.name for c in columns if getattr(c.expr, "op", "") != "fill_null"]:
             yield (
                 f"It answers NaN or infinity if a value is missing in {listed(names)}. Such "
                 "requests get no prediction."
+            )
+
+
+def failing_gap_remarks(dataset: Dataset, runtime: Runtime) -> Iterator[str]:
+    """Names the columns in which a missing value makes a model's code raise an error."""
+    columns = dataset.columns
+    gaps: dict[int, object] = {
+        index: None for index, c in enumerate(columns) if getattr(c.expr, "op", "") != "fill_null"
+    }
+    with suppress(ProcessEnded):
+        if names := [columns[i].name for i in failing_indexes(runtime, gaps, dataset.test.matrix)]:
+            yield (
+                f"It fails if a value is missing in {listed(names)}, and so does a batch with such "
+                "a row. If that can happen, use fill_null in columns= in model.py."
             )
 
 

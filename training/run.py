@@ -37,7 +37,7 @@ from tondo.training.evaluation_page import measured, page_numbers, write_numbers
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap
 from tondo.training.learned_rows import LearnedRows, moved_end
-from tondo.training.missing_answers import missing_answer_remarks
+from tondo.training.missing_answers import failing_gap_remarks, missing_answer_remarks
 from tondo.training.output_remarks import crossing_remarks, unnamed_result_remarks
 from tondo.training.package import Package, Runtime, validate_in_child
 from tondo.training.package.arrays import Floats
@@ -299,6 +299,8 @@ def _answer_remarks(
     is_external = is_imported or model.train is not None
     if is_external and dataset.answer.kind in ("value", "values", "quantiles", "ranking"):
         yield from missing_answer_remarks(dataset, runtime, tries_gaps=package.has_own_code)
+    if is_imported and package.has_own_code:
+        yield from failing_gap_remarks(dataset, runtime)
     if is_external:
         yield from crossing_remarks(runtime, dataset.answer, rows)
     if not is_imported:  # an import has said how it matched them

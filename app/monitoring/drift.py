@@ -6,6 +6,7 @@ only the data can differ. Those of answered requests are what the model really g
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
@@ -38,6 +39,7 @@ from tondo.app.monitoring.watched_version import watched_version
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features.algebra.view import micros
+from tondo.features.errors import DamagedData
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.join import join_table
 from tondo.features.offline.lake import Condition
@@ -53,6 +55,7 @@ from tondo.serving.monitoring.input_counts import SCORE, counted_histogram, hist
 from tondo.training.package import Package, load_package
 from tondo.training.package.baseline import binned_values
 from tondo.training.package.columns import text_outputs
+from tondo.training.package.scoring import score_table
 
 Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
@@ -107,6 +110,8 @@ class DriftResult:
         if not self.rows:
             return f"{about}: the window has no data, so nothing was compared"
         if not self.evidence.compared:
+            if self.report.score_failure and not self.report.skipped:
+                return f"{about}: nothing was compared"
             return f"{about}: too few to compare any column"
         text = f"{about}: {len(self.evidence.drifted)} of {self.evidence.compared} columns drifted"
         if self.evidence.drifted:
@@ -197,6 +202,8 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
     left_out = others if spec.rows == "served" else []
     if calendar and rows:
         left_out.append(f"the rows span too short a time to compare {_some(calendar)}")
+    if report.score_failure:
+        left_out.append(f"scores could not be computed: {report.score_failure}")
     is_by_key = spec.segment in package.plan.key_columns
     return DriftResult(
         monitor,
@@ -253,7 +260,15 @@ def compare_rows(
     """
     reference = _reference(package, spec, without)
     edges = {name: histogram.edges for name, histogram in reference.items()}
-    scores = _scores(package, rows) if any(map(_is_score, reference)) else {}
+    try:
+        scores = _scores(package, rows) if any(map(_is_score, reference)) else {}
+    except (BadInput, DamagedData) as error:  # the columns may show why
+        without = [*without, *filter(_is_score, reference)]
+        report = compare_rows(package, rows, spec, learned, without)
+        # The error may quote a value, and alerts leave the platform, where no erasure can follow.
+        cause = re.search(r" \(caused by [^()]*\)$", error.what)
+        failure = f"the model fails for some rows{cause[0] if cause else ''}"
+        return replace(report, score_failure=failure)
     texts = text_outputs(package.manifest.columns)
     window = {
         name: bins.count(
@@ -404,7 +419,7 @@ def _rows(
 
 def _scores(package: Package, rows: pa.Table) -> dict[str, Any]:
     """The scores of these rows by column, one for each part of the answer."""
-    scores = package.open_runtime().predict(package.prepare_table(rows))
+    scores = score_table("the model", package, package.open_runtime(), rows)
     parts = package.manifest.answer.series(scores)
     return {score_name(part): values for part, values in parts.items()}
 

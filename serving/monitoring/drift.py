@@ -216,6 +216,8 @@ class DriftReport:
 
     features: tuple[FeatureDrift, ...]
     skipped: tuple[str, ...]
+    score_failure: str = ""
+    """Why the scores could not be computed, if they could not."""
 
     @property
     def drifted(self) -> tuple[FeatureDrift, ...]:

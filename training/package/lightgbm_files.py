@@ -88,10 +88,28 @@ def stored_categories(
         values = set(rows.distinct(converted))
         return len(values.intersection(converted.categories or ())) > share * max(len(values), 1)
 
-    required = is_text.union(declared)
+    required, thresholds = is_text.union(declared), split_thresholds(text)
+
+    def has_all_codes(index: int, count: int) -> bool:
+        """Whether an input was fitted on the whole numbers below ``count``."""
+        doubled = 2 * thresholds.get(index, np.empty(0))
+        is_whole = len(doubled) > 0 and np.allclose(doubled, doubled.round())
+        return is_whole and ranges[index] == f"[0:{count - 1}]"
+
+    def is_candidate(index: int, categories: Sequence[Any], share: float) -> bool:
+        """Any flag fits the labels 0, 1, 2, …, so it yields to an input that had all of them."""
+        count = len(categories)
+        is_numbered = list(categories) == list(range(count))
+        if is_numbered and index not in required and ranges[index] != f"[0:{count - 1}]":
+            rivals = [i for i in thresholds.keys() - required if has_all_codes(i, count)]
+            unbinned = sum(fits(i, categories, -1) and not fits(i, categories, 0.5) for i in rivals)
+            if unbinned >= sum(len(each) == count for each in lists):
+                return False
+        return fits(index, categories, share)
+
     # From the strongest evidence to the weakest. In the last, some inputs were raw codes.
     for needed, share in ((required, 0.5), (required, 0), (required, -1), (is_text, 0)):
-        ways = _assignments(lists, len(ranges), needed, partial(fits, share=share))
+        ways = _assignments(lists, len(ranges), needed, partial(is_candidate, share=share))
         if len(ways) == 1:
             return dict(zip(ways[0], lists, strict=True))
         if ways:

@@ -31,7 +31,7 @@ from tondo.training.trainers.estimators.forms import (
     quantile_levels,
     xgboost_booster,
 )
-from tondo.training.trainers.estimators.opaque import why_opaque
+from tondo.training.trainers.estimators.opaque import foreign_code, why_opaque
 from tondo.training.trainers.estimators.readers import (
     Reader,
     input_names_of,
@@ -39,6 +39,7 @@ from tondo.training.trainers.estimators.readers import (
     used_names,
 )
 from tondo.training.trainers.estimators.reference import Reference
+from tondo.training.trainers.estimators.spellings import spelling_remarks
 from tondo.training.trainers.given import (
     MEDIAN,
     ImportOptions,
@@ -91,6 +92,11 @@ def imported_model(estimator: Any, dataset: Dataset, options: ImportOptions) -> 
     assert fitted.expected is not None
     if names and fitted.framework == "python":
         _check_integers(estimator, replace(dataset, inputs=fitted.columns), usage, options.logged)
+        if next(foreign_code(estimator), None) is not None:
+            encoded = {name for name, form in usage.forms.items() if "texts" in form}
+            encoded.update(encoder_categories(readers))
+            reference = _reference(estimator, usage)
+            remarks += spelling_remarks(reference, dataset, fitted.columns, encoded)
     remarks.append(confirm_match(match, dataset.answer, fitted.expected, dataset.validate.label))
     if not options.logged.outputs:  # those of a signature are matched afterwards
         remarks.append(outputs_remark((), dataset.answer))
@@ -120,9 +126,7 @@ def _check_integers(estimator: Any, dataset: Dataset, usage: Usage, logged: Logg
     rows = rows[(rows[floats] % 1 == 0).all(axis=1)].reset_index(drop=True)
     if not floats or rows.empty:
         return
-    classes = None if usage.classes is None else list(usage.classes)
-    about = {"classes": classes, "codes": None, "dtype": usage.dtype, "forms": usage.forms}
-    reference = Reference(estimator, about)
+    reference = _reference(estimator, usage)
     expected = reference.answers(rows.astype(dict.fromkeys(floats, "int64")))
     if difference(expected, reference.answers(rows)) > FLOAT32_TOLERANCE:
         raise BadInput(
@@ -130,6 +134,13 @@ def _check_integers(estimator: Any, dataset: Dataset, usage: Usage, logged: Logg
             "differently for the family's floats",
             "Declare these features as integers, or log the model with them as doubles.",
         )
+
+
+def _reference(estimator: Any, usage: Usage) -> Reference:
+    """Calls an estimator that reads named columns."""
+    classes = None if usage.classes is None else list(usage.classes)
+    about = {"classes": classes, "codes": None, "dtype": usage.dtype, "forms": usage.forms}
+    return Reference(estimator, about)
 
 
 def reading(dataset: Dataset, names: Sequence[str], count: int | None) -> Dataset:

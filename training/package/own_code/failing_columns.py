@@ -1,0 +1,50 @@
+"""Finds the columns for which a model's code fails, as libraries often only number them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from tondo.training.package.arrays import Matrix
+from tondo.training.package.columns import MatrixColumn
+from tondo.training.package.own_code.process import CodeFailed, ProcessEnded
+from tondo.training.package.runtimes.port import Runtime
+
+_SECONDS = 10
+
+
+def failing_values(
+    runtime: Runtime, columns: Sequence[MatrixColumn], rows: Matrix, samples: Matrix
+) -> list[str]:
+    """Describes the values that make the first failing row fail. ``samples`` are rows that work."""
+    with suppress(ProcessEnded):
+        while len(rows) > 1:
+            half = len(rows) // 2
+            rows = rows[:half] if _fails(runtime, rows[:half]) else rows[half:]
+        if len(rows) and _fails(runtime, rows):
+            return [
+                f"a {'missing ' if rows[0, index] is None else ''}value in {columns[index].name}"
+                for index in failing_indexes(runtime, dict(enumerate(rows[0])), samples)
+            ]
+    return []
+
+
+def failing_indexes(runtime: Runtime, values: dict[int, object], samples: Matrix) -> Iterator[int]:
+    """The columns whose entry in ``values`` alone makes a sample fail. Raises ProcessEnded."""
+    if not len(samples) or _fails(runtime, samples[:1]):
+        return
+    deadline = time.monotonic() + _SECONDS
+    for index, value in values.items():
+        row = samples[:1].copy()
+        row[0, index] = value
+        if time.monotonic() < deadline and _fails(runtime, row):
+            yield index
+
+
+def _fails(runtime: Runtime, rows: Matrix) -> bool:
+    try:
+        runtime.predict(rows)
+    except CodeFailed:
+        return True
+    return False

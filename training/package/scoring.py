@@ -1,0 +1,31 @@
+"""Scores a table with a package, and explains a failure."""
+
+from __future__ import annotations
+
+import pyarrow as pa
+
+from tondo.features.errors import TondoError
+from tondo.training.package.arrays import Floats
+from tondo.training.package.failures import prediction_failure
+from tondo.training.package.file_columns import listed
+from tondo.training.package.own_code.failing_columns import failing_values
+from tondo.training.package.own_code.process import CodeFailed
+from tondo.training.package.package import Package
+from tondo.training.package.runtimes.port import Runtime
+
+
+def score_table(name: str, package: Package, runtime: Runtime, table: pa.Table) -> Floats:
+    """The scores of rows with features. Raises a TondoError if the model ``name`` fails."""
+    matrix = package.prepare_table(table)
+    try:
+        return runtime.predict(matrix)
+    except (TondoError, MemoryError):
+        raise
+    except Exception as error:  # each library has its own errors
+        failure = prediction_failure(name, error)
+        if isinstance(error, CodeFailed):
+            samples = package.prepare_table(package.samples())
+            if causes := failing_values(runtime, package.manifest.columns, matrix, samples):
+                what = f"{failure.what} (caused by {listed(causes)})"
+                failure = type(failure)(what, failure.hint)
+        raise failure from error

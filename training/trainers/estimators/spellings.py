@@ -1,0 +1,208 @@
+"""Finds the columns that an opaque estimator ignores, or knows only in another spelling.
+
+Its categories cannot be read, but a value that it does not know gets the answers of a made-up one.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import pandas as pd
+import pyarrow as pa
+
+from tondo.features.dtypes import DType
+from tondo.features.language.expressions import Col, Expr, when
+from tondo.training.package.arrays import Floats
+from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, computed
+from tondo.training.package.file_columns import listed
+from tondo.training.package.fitted_types import FamilyRows
+from tondo.training.package.own_code.values import frame_of_values
+from tondo.training.trainers.estimators.reference import NoAnswer, Reference
+
+if TYPE_CHECKING:
+    from tondo.training.dataset import Dataset
+
+_ROWS, _VALUES, _SECONDS = 48, 12, 30
+_MADE_UP = (98_761, 98_767)
+_WIDTHS = range(2, 11)
+
+
+@dataclass(frozen=True, slots=True)
+class _Spelling:
+    """A conversion of a column, and its source code with ``{0}`` for the column."""
+
+    source: str
+    convert: Callable[[Expr], Expr]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Probe:
+    """Puts values into the column ``name`` of some rows."""
+
+    reference: Reference
+    rows: Any
+    name: str
+
+    def answers(self, values: Sequence[Any], *, is_respelled: bool) -> Floats:
+        """A row of answers for each value. Raises NoAnswer."""
+        reference, column = self.reference, pd.Series(values)
+        if is_respelled:
+            forms = {n: form for n, form in reference.about["forms"].items() if n != self.name}
+            reference = Reference(reference.estimator, {**reference.about, "forms": forms})
+        elif not isinstance(values[0], str):
+            column = column.astype(np.float64)
+        rows = pd.concat([self.rows] * len(values), ignore_index=True)
+        rows[self.name] = column.repeat(len(self.rows)).to_numpy()
+        return reference.answers(rows).reshape(len(values), -1)
+
+    def known(
+        self, values: Sequence[Any], made_up: Sequence[Any], *, is_respelled: bool = False
+    ) -> set[int]:
+        """The indexes of the values to which the estimator responds. Raises NoAnswer."""
+        answers = self.answers(values, is_respelled=is_respelled)
+        if all(_is_same(each, answers[0]) for each in answers):
+            return set()
+        if made_up:
+            with suppress(NoAnswer):  # then it refuses the values that it does not know
+                unknown, other = self.answers(made_up, is_respelled=is_respelled)
+                if _is_same(unknown, other):
+                    return {i for i, each in enumerate(answers) if not _is_same(each, unknown)}
+        return set(range(len(values)))
+
+
+def spelling_remarks(
+    reference: Reference, dataset: Dataset, served: Sequence[MatrixColumn], encoded: Container[str]
+) -> Iterator[str]:
+    """Warns about the inputs that an estimator does not respond to as they are passed.
+
+    ``served`` are the dataset's inputs with their gaps filled. The ``encoded`` ones are skipped,
+    because their categories have been read.
+    """
+    family, table = FamilyRows(dataset.plan, dataset.train.table), dataset.validate.table
+    sample = table.take(np.arange(0, len(table), 1 + len(table) // _ROWS))
+    rows, deadline = frame_of_values(dataset.plan, served, sample), time.monotonic() + _SECONDS
+    ignored, untried, fixes = [], [], {}
+    for column in dataset.inputs:
+        name, dtype = column.name, family.dtype(column)
+        if name in encoded or dtype not in (*NUMERIC, TEXT):
+            continue
+        if time.monotonic() > deadline:
+            untried.append(name)
+            continue
+        if len(values := _sample_values(family.values(column))) < 2:
+            continue
+        probe = _Probe(reference, rows, name)
+        with suppress(NoAnswer):
+            known = probe.known(values, _made_up(dtype))
+            if spelling := _better_spelling(probe, dtype, values, known):
+                fixes[name] = spelling
+            elif not known:
+                ignored.append(name)
+    if fixes:
+        yield (
+            f"its answers are probably wrong: it ignores values of {listed(fixes)} as the family "
+            f"has them, but responds to another spelling. {_hint(dataset.inputs, fixes)}"
+        )
+    if ignored:
+        yield (
+            f"it reads {listed(ignored)}, but no value that was tried changed its answers, so "
+            "check that they are spelled as in its training data"
+        )
+    if untried:
+        yield f"it is too slow to check whether it responds to {listed(untried)}"
+
+
+def _sample_values(values: pa.Array) -> list[Any]:
+    """The most frequent values, and others from the smallest to the largest."""
+    counts = Counter(each for each in values.drop_null().to_pylist() if each == each)
+    ordered, frequent = sorted(counts), dict(counts.most_common(_VALUES))
+    return sorted({*frequent, *ordered[:: 1 + len(ordered) // _VALUES], *ordered[-1:]})
+
+
+def _made_up(dtype: DType) -> list[Any]:
+    if dtype == TEXT:
+        return [str(number) for number in _MADE_UP]
+    return [*_MADE_UP] if dtype == "int" else []
+
+
+def _better_spelling(
+    probe: _Probe, dtype: DType, values: Sequence[Any], known: set[int]
+) -> _Spelling | None:
+    """The spelling in which the estimator responds to the ``known`` values, and to most others."""
+    best, count, table = None, len(values), pa.table({"value": [*values, *_made_up(dtype)]})
+    for spelling in _spellings(dtype):
+        if len(known) == count:
+            break
+        spelled = computed(spelling.convert(Col("value")), {"value": dtype}, table).to_pylist()
+        if None in spelled[:count] or (dtype != TEXT and len(set(spelled[:count])) < count):
+            continue
+        made_up = [] if None in spelled or isinstance(spelled[0], bool) else spelled[count:]
+        if known and not made_up:  # then nothing shows which of the values it knows
+            continue
+        with suppress(NoAnswer):
+            if (responds := probe.known(spelled[:count], made_up, is_respelled=True)) > known:
+                best, known = spelling, responds
+    return best
+
+
+def _spellings(dtype: DType) -> Iterator[_Spelling]:
+    """Texts come first, because a missing value turns integers and booleans into floats."""
+    if dtype == "float":
+        return
+    if dtype == TEXT:
+        yield _Spelling("{0}.lower()", Expr.lower)
+        yield _Spelling("{0}.upper()", Expr.upper)
+        yield _Spelling("{0}.strip()", Expr.strip)
+    integer = "{0}" if dtype == "int" else "{0}.cast(int)"
+    flag = "{0}" if dtype == "bool" else "{0}.cast(bool)"
+    yield _Spelling(f"{integer}.cast(str)", lambda x: x.cast(int).cast(str))
+    yield _Spelling("{0}.cast(float).cast(str)", lambda x: x.cast(float).cast(str))
+    for yes, no in (("True", "False"), ("true", "false"), ("TRUE", "FALSE")):
+        source = f'when({flag}).then("{yes}").when(~{flag}).then("{no}").otherwise(None)'
+        if dtype != TEXT:
+            yield _Spelling(source, partial(_as_words, yes, no))
+    for width in _WIDTHS if dtype != "bool" else ():
+        yield _Spelling(
+            f"when(({integer} >= 0) & ({integer} < {10**width}))"
+            f".then(({integer} + {10**width}).cast(str).substring(1, {width}))"
+            ".otherwise({0}.cast(str))",
+            partial(_padded, width),
+        )
+    for other in ("int", "float", "bool"):
+        if other != dtype:
+            yield _Spelling(f"{{0}}.cast({other})", partial(Expr.cast, to=other))
+
+
+def _as_words(yes: str, no: str, column: Expr) -> Expr:
+    flag = column.cast(bool)
+    return when(flag).then(yes).when(~flag).then(no).otherwise(None)
+
+
+def _padded(width: int, column: Expr) -> Expr:
+    number, limit = column.cast(int), 10**width
+    padded = (number + limit).cast(str).substring(1, width)
+    return when((number >= 0) & (number < limit)).then(padded).otherwise(column.cast(str))
+
+
+def _hint(columns: Sequence[MatrixColumn], fixes: Mapping[str, _Spelling]) -> str:
+    """Lists every input, because ``columns=`` replaces all of a family's columns."""
+    entries = []
+    for column in columns:
+        source = f'col("{column.expr.name}")' if isinstance(column.expr, Col) else "(…)"
+        fix = fixes.get(column.name)
+        entries.append(f'"{column.name}": {fix.source.format(source) if fix else source}')
+    text = ", ".join(entries)
+    imports = "col and when" if "when(" in text else "col"
+    rest = ", where … is the column as the family has it now" if "…" in text else ""
+    return f"In model.py, import {imports} from tondo.features, and set columns={{{text}}}{rest}"
+
+
+def _is_same(answers: Floats, others: Floats) -> bool:
+    return bool(np.allclose(answers, others, rtol=1e-6, atol=1e-12, equal_nan=True))
