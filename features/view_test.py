@@ -15,7 +15,7 @@ import pyarrow as pa
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.boundary import boundary
 from tondo.features.dtypes import DType, dtype_of, element_of, to_arrow
-from tondo.features.durations import from_timedelta, plain
+from tondo.features.durations import SECOND, from_timedelta, plain
 from tondo.features.errors import BadInput, ValueStateError
 from tondo.features.facts import ALWAYS, ARRIVED, HELD_SINCE
 from tondo.features.frames.frame import is_table, read_row, read_rows
@@ -24,6 +24,7 @@ from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import read_features
 from tondo.features.language.types import NULL, infer
 from tondo.features.language.units import Units, quantity_of_test_value
+from tondo.features.language.units.quantities import PLAUSIBLE_TIMES
 from tondo.features.language.values import checked_value
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ViewPlan
@@ -109,6 +110,12 @@ def _moment(at: Any) -> int:
     moment: int | None = _checked("at", python_value(at), "time")
     if moment is None:
         raise BadInput(f"at: {at!r} is not a time", "Use a datetime with its time zone.")
+    earliest, latest = PLAUSIBLE_TIMES
+    if isinstance(at, int) and moment % SECOND and earliest < moment * SECOND < latest:
+        raise BadInput(
+            f"at: {at} looks like seconds, but a number is read as microseconds since 1970",
+            "Use a datetime with its time zone.",
+        )
     return moment
 
 

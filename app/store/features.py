@@ -43,6 +43,7 @@ from tondo.features.offline.ingest import (
 from tondo.features.offline.lake import Condition, source_table, with_table_schema
 from tondo.features.offline.load_review import Reader, added_rows, review
 from tondo.features.offline.stored_review import before_image_remarks
+from tondo.features.offline.text_constants import rule_constant_remarks
 from tondo.features.plan import ServicePlan, resolve
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
@@ -166,6 +167,7 @@ def _reviewed(
         stored = with_table_schema(source, lake)
         remarks = list(review(read, stored, views))
         remarks += missing_ids(stored, lake, report.snapshot)
+        remarks += rule_constant_remarks(stored, read, report.broken_rules, lake)
         if not source.has_facts:
             values = {n for v in views for each in v.aggregations.values() for n in each.columns()}
             columns = [name for name in stored.given_columns if name in values]

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.names import STORED
+from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.projects import applying
 from tondo.app.surface.installation import Installation
@@ -19,6 +20,7 @@ from tondo.app.surface.installation.arguments import project_paths
 from tondo.app.surface.installation.calls import with_warnings
 from tondo.app.surface.progress import Advance, no_progress, progress
 from tondo.app.surface.results import Result
+from tondo.features.frozen import ByValue
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
@@ -117,6 +119,9 @@ class Store(Installation):
     # Shared
 
     def _do(self, operation: Operation, **arguments: Any) -> Any:
+        for value in arguments.values():
+            if isinstance(value, ByValue) and (name := getattr(value, "name", "")):
+                raise BadInput(f"expected a name, not a {type(value).__name__}", f"Pass {name!r}.")
         return operation.call(self._platform, self._identity, **arguments)
 
     def _begin(self, operation: Operation, **arguments: Any) -> Any:

@@ -120,6 +120,10 @@ class Expr(SuggestsMethods):
             "Use operators, when(), or methods such as col('x').log(), sqrt(), clip(), is_null().",
         )
 
+    __array_function__ = _unsupported(
+        "NumPy's functions", "Use when(…).then(…).otherwise(…), or methods such as clip()."
+    )
+
     def __neg__(self) -> Expr:
         return _call("neg", self)
 

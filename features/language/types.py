@@ -117,6 +117,10 @@ def _how_to_mix(kinds: set[DType]) -> str:
             "Subtract two times: that gives seconds, which can be compared with numbers and with "
             "days(7). To move a time, add a duration: col('at') + days(7)."
         )
+    if kinds == {"str", "time"}:
+        return "Write a time as datetime(2024, 1, 1, tzinfo=UTC), or cast a column of texts."
+    if kinds == {"str", "float"}:
+        return "Cast one side to the type of the other. Write a duration as days(3), not as text."
     return "Cast one side to the type of the other."
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -11,6 +11,7 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.definitions import Feature, FeatureView, Source
+from tondo.features.expecting import Expect
 from tondo.features.frozen import structure
 from tondo.features.joined import join_plan, joined_column
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
@@ -18,6 +19,7 @@ from tondo.features.offline.constant_search import ConstantSearch, run_searches
 from tondo.features.offline.empty_features import result_batches
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Lake
+from tondo.features.offline.load_review import Reader
 from tondo.features.offline.value_origins import ColumnReader, NameScope, ValueOrigin
 from tondo.features.plan import ServicePlan, ViewPlan
 
@@ -57,6 +59,23 @@ def join_constant_remarks(
     check = ConstantCheck(lake, snapshots)
     check.add_plan(plan, joined)
     return check.remarks()
+
+
+def rule_constant_remarks(
+    source: Source, load: Reader, broken: Collection[str], lake: Lake
+) -> list[str]:
+    """Likely misspellings in a source's rules. Rules that were ``broken`` evidently do match."""
+    if not isinstance(source.expect, Expect):
+        return []
+    check, scope = (
+        ConstantCheck(lake, {}),
+        NameScope(ColumnReader("this load", source.columns, load)),
+    )
+    for name, rule in source.expect.rows.items():
+        # A list of allowed values with a typo rejects rows, which is reported anyway.
+        if name not in broken and getattr(rule, "op", "") != "is_in":
+            check.add(f"the rule {name!r}", rule, scope)
+    return check.remarks(only_misspellings=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,11 +131,11 @@ class ConstantCheck:
             outputs |= self._add_features(request.view.name, request.derived, scope)
         return NameScope(features=outputs)
 
-    def remarks(self) -> list[str]:
+    def remarks(self, *, only_misspellings: bool = False) -> list[str]:
         """Reads the data, and returns the remarks on all conditions."""
         conditions = self._conditions.values()
         run_searches([condition.search for condition in conditions])
-        return [remark for condition in conditions for remark in _remarks(condition)]
+        return [remark for each in conditions for remark in _remarks(each, only_misspellings)]
 
     def _add_features(
         self, view: str, features: Iterable[tuple[str, Feature]], scope: NameScope
@@ -159,7 +178,7 @@ def _describe(value: Expr) -> str:
     return f"a value from {names}" if isinstance(value, Call) else names
 
 
-def _remarks(condition: _Condition) -> Iterator[str]:
+def _remarks(condition: _Condition, only_misspellings: bool) -> Iterator[str]:
     search = condition.search
     first, *others = dict.fromkeys(condition.features)
     test = f"{first} {_VERBS[search.op].format(condition.subject)}"
@@ -176,7 +195,7 @@ def _remarks(condition: _Condition) -> Iterator[str]:
     absent = [repr(constant) for constant, similar in search.missing.items() if similar is None]
     is_unexpected = len(condition.constants) <= max(_SHORT_LIST, len(search.missing))
     has_evidence = search.examples and (search.rows >= _LEAST_ROWS or not tables)
-    if absent and is_unexpected and has_evidence:
+    if absent and is_unexpected and has_evidence and not only_misspellings:
         examples = ", ".join(f"{value!r:.40}" for value in search.examples)
         yield f"{test} {_list(absent)}, {outcome}. Its values include {examples}.{also}"
 

@@ -385,3 +385,16 @@ def test_labels_with_dates_only_get_a_remark_on_the_last_day(project: Project) -
     assert pd.read_csv(out)["label"].isna().all()
     project.tondo("features", "join", *options, "74h")
     assert list(pd.read_csv(out)["label"]) == [1]
+
+
+@pytest.mark.parametrize(
+    ("excluded", "is_reported"), [("Test", True), ("test", False), ("x", False)]
+)
+def test_a_misspelled_text_in_a_rule_is_reported(
+    project: Project, excluded: str, is_reported: bool
+) -> None:
+    """A rule that just has nothing to reject is not."""
+    rule = f"expect={{'real': f.col('id') != {excluded!r}}}, **"
+    project.apply(Definition().code().replace("**", rule))
+    remarks = project.load(monthly_rows({"id": "test"}) * 2).err
+    assert ("matches no row" in remarks) == is_reported

@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
+import numpy as np
 import pandas as pd
 import pytest
 
@@ -71,6 +72,7 @@ def test_days_in_seconds_only_fit_seconds(days: int) -> None:
         (col("at") + (f.days(7) - 2), "seconds(2)", col("at") + (f.days(7) - 1)),
         (LATE * (0.69 / f.days(7)), "x / days(7)", LATE / f.days(7) * 0.69),
         (LATE / (2**0.5 * f.days(7)), "x / days(7)", LATE / f.days(7) / 2**0.5),
+        (LATE / f.days(1) / 86_400, "two divisions", LATE / 3_600 / 24),
         (MICROS - col("n"), "* 1 to", MICROS - col("n") * 1),
         (col("w_ms") * f.seconds(1), "own unit", col("w_ms") * f.milliseconds(1)),
         (
@@ -104,7 +106,9 @@ def test_seconds_never_meet_a_column_of_another_or_unknown_unit_silently(name: s
 
     assert all(map(is_reported, [col(name), col(name).fill_null(0), abs(col(name).cast(float))]))
     assert not is_reported(col(name) * 1)
-    assert not is_reported(col(name) * (f.milliseconds if name == "waitMs" else f.days)(1))
+    unit = {"waitMs": f.milliseconds, "delay_min": f.minutes}.get(name, f.days)
+    assert not is_reported(col(name) * unit(1))
+    assert is_reported(col(name) * f.hours(1)) == (name != "sla")
 
 
 @pytest.mark.parametrize("days", [1, 7, 30, 90, 200, 365])
@@ -130,3 +134,11 @@ def test_fractions_of_durations_are_exact_at_the_boundary() -> None:
     for tenths in range(1, 60):
         gap = (col("at") + f.minutes(6 * tenths)) - col("at")
         assert value(f.last(gap == f.hours(1) * (tenths / 10))), tenths
+
+
+def test_habits_from_other_libraries_get_a_hint() -> None:
+    """Seconds since 1970 as the time of a test, and NumPy's where()."""
+    with pytest.raises(f.BadInput, match="looks like seconds"):
+        view(x=f.count()).test([ROW], 1_796_083_200)
+    with pytest.raises(f.DefinitionError, match="Use when"):
+        np.where(col("n") > 1, 1, 0)

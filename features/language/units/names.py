@@ -12,8 +12,8 @@ _UNITS = {
     1: ("microseconds", "micros", "usec", "us"),
     MILLISECOND: ("milliseconds", "millis", "msec", "ms"),
     SECOND: ("seconds", "secs", "sec", "s"),
-    MINUTE: ("minutes", "mins"),
-    HOUR: ("hours", "hrs"),
+    MINUTE: ("minutes", "mins", "min"),
+    HOUR: ("hours", "hrs", "hr", "h"),
     DAY: ("days",),
 }
 """The name of each unit, and the other suffixes that stand for it."""
@@ -25,6 +25,8 @@ def unit_in_name(column: str) -> float | None:
     """The µs that 1 stands for in a column such as wait_ms, termDays or days_to_ship."""
     snake_case = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "_", column).lower()
     first, *others = snake_case.split("_")
+    if others[1:] and others[-1] == "min" and (unit := unit_in_name(snake_case[: -len("_min")])):
+        return unit  # wait_s_min is a minimum
     if _NOT_A_LENGTH.search(snake_case):
         return None
     by_suffix = (unit for unit, names in _UNITS.items() if others and others[-1] in names)

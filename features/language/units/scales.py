@@ -110,7 +110,13 @@ class ScaleCheck:
         return replace(scale, unit=scale.unit / number if call.op == "mul" else scale.unit * number)
 
     def _check_factor(self, scale: Scale, factor: float) -> None:
-        """Warns if seconds are scaled to centuries, as by a rate per µs such as 0.7 / days(7)."""
+        """Warns if seconds are scaled to centuries, as by a rate per µs or a second conversion."""
+        is_converted = scale.base == SECOND and scale.unit >= HOUR
+        if is_converted and factor > 0 and is_multiple(1 / factor, 3_600):
+            self.warnings.append(
+                f"divides by {1 / factor:,.0f} after it has converted the seconds already. Remove "
+                "one of the two divisions."
+            )
         is_seconds = scale.unit == SECOND and not scale.is_epoch
         if is_seconds and 0 < factor < 1e-10:
             self.warnings.append(
