@@ -145,7 +145,7 @@ class Source(ByValue):
         checked_name("source", self.name)
         for option in ("event_time", "available_at", "sequence", "before_image", "bucket_by"):
             value = getattr(self, option)
-            if isinstance(value, list | set | dict | Expr) or getattr(value, "ndim", 0):
+            if isinstance(value, list | set | dict | Expr) or getattr(value, "ndim", 0) > 0:
                 raise DefinitionError(
                     f"source {self.name!r}: {option}= takes the name of one column",
                     f"Write {option}='some_column'.",

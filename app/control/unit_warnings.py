@@ -129,6 +129,8 @@ def bare_number_warnings(definition: Any) -> Iterator[str]:
 
 
 def _is_too_short(length: int) -> bool:
+    if length > MINUTE and length % SECOND in (1, SECOND - 1):  # which moves an excluded bound
+        return False
     return length > 1 and bool(length % MILLISECOND or lacks_unit(int(length)))
 
 

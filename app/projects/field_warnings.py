@@ -78,6 +78,8 @@ def _problems(document: Document, resource: Resource) -> Iterator[tuple[FieldPat
         yield ("window",), "is 0, so the monitor has no rows to check. Write, for example, 30d."
     if resource.kind == "Monitor" and not resource.spec["columns"]:
         yield ("columns",), "is empty, so the monitor compares nothing. Remove the field."
+    if resource.kind == "Rule" and not resource.spec["budget"]:
+        yield ("budget",), "is 0, so the rule never acts."
     yield from doubtful_numbers(spec, readable_spec(resource.kind, resource.spec))
     for (kind, name), (needed, has_effect) in _NEEDS.items():
         if kind == resource.kind and not has_effect(resource.spec):

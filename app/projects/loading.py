@@ -88,6 +88,8 @@ def load_paths(
             or "Pass the project's directory. That also deletes what you removed.",
         )
     warnings += [f"{path} has no definition, model or resource to apply" for path in empty]
+    if not paths:
+        warnings.append("no path was given, so nothing is applied. Pass the project's directory.")
     warnings += [line for part in loaded for line in part.warnings]
     models = [model for part in loaded for model in part.models]
     warnings += field_warnings(resources)

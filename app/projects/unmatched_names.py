@@ -70,6 +70,14 @@ def _has_names(resource: Resource) -> bool:
     return resource.kind != "Schedule" or bool(spec.get("upstream"))
 
 
+def _metrics_of(family: Resource) -> Sequence[str]:
+    """Its spec names the kind of answer only if that has several numbers."""
+    if family.spec.get("answer") in KINDS:
+        return KINDS[family.spec["answer"]].metrics
+    kinds = (kind for kind in KINDS.values() if family.spec.get("metric") in kind.metrics)
+    return next((kind.metrics for kind in kinds), _METRICS)
+
+
 def _has_retention(project: Resource) -> bool:
     usual = ProjectSpec().retention
     return bool(project.spec.get("retention", usual) != usual)
@@ -158,6 +166,16 @@ class _Names:
             yield ("labels",), f"no model has the labels {shown}, so it never acts. {hint}"
         if condition := rule.spec["only_if"]:
             yield from ((("only_if",), problem) for problem in self._in_condition(condition))
+            yield from ((("only_if",), problem) for problem in self._foreign_metrics(rule))
+
+    def _foreign_metrics(self, rule: Resource) -> Iterator[str]:
+        """The standard metrics in a condition that belong to none of the rule's kinds of model."""
+        given = rule.spec["given"]
+        families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{given}"))
+        own = sorted({metric for family in families for metric in _metrics_of(family)})
+        for name in sorted(metrics_in(rule.spec["only_if"]) & {*_METRICS}) if own else ():
+            if name not in own:
+                yield f"{given} is measured by {', '.join(own)}, not by {name}."
 
     def _in_condition(self, condition: str) -> Iterator[str]:
         values = {"family": self.families, "framework": _FRAMEWORKS}

@@ -6,6 +6,7 @@ for UTC, cuts times down to dates, and reads numbers as times.
 
 from __future__ import annotations
 
+import logging
 import reprlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -19,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.durations import Duration, ScaledDuration
 from tondo.features.errors import BadInput
 from tondo.features.frames.values import (
     PLAIN,
@@ -28,6 +30,7 @@ from tondo.features.frames.values import (
     python_value,
     text_of,
 )
+from tondo.features.language.units import says_microseconds
 
 CONVERSION_ERRORS = (TypeError, ValueError, OverflowError, NotImplementedError, pa.ArrowException)
 """What Arrow raises for values that it cannot convert."""
@@ -184,6 +187,12 @@ def _of_python(name: str, values: list[Any]) -> FrameColumn:
     if len(types) <= 1 and types <= {*PLAIN, list, np.ndarray}:  # the usual case, and fast
         with suppress(*CONVERSION_ERRORS):
             return _of_arrow(name, pa.array(values))
+    if types & {Duration, ScaledDuration} and not says_microseconds(name):
+        logging.getLogger("tondo").warning(
+            "the column %r has durations, which are read as numbers of microseconds. For another "
+            "unit, divide them by it, as in days(7) / seconds(1).",
+            name,
+        )
     values = [python_value(value) for value in values]
     kinds = _kinds(values)
     if not kinds <= _NUMBERS:

@@ -62,10 +62,10 @@ def _converted(column: Column, values: Any, dtype: DType) -> pa.Array:
         return _cast_nested(column, values, dtype, kind)
     cast = CASTS.get((kind, dtype))
     if cast is None:
-        raise column.refused(
-            f" is {values.type}, but the source declares {dtype}",
-            "Write the column with that type, or correct the source's schema.",
-        )
+        hint = "Write the column with that type, or correct the source's schema."
+        if pa.types.is_duration(values.type):
+            hint = "Convert it to a float of seconds, in pandas with .dt.total_seconds()."
+        raise column.refused(f" is {values.type}, but the source declares {dtype}", hint)
     return cast(column, values)
 
 

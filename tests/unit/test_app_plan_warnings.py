@@ -10,6 +10,7 @@ import os
 import re
 import shutil
 import sys
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pyarrow as pa
@@ -116,8 +117,10 @@ def test_a_served_model_reports_old_data_every_time(applied: Path, tondo: Tondo)
     ("fields", "warning"),
     [
         ("when: version, only_if: metrics.auc > 80", "For 80%, write 0.8."),
-        ("when: version, only_if: 0 < 92.5 <= champion.metrics.f1", "write 0.925."),
-        ("when: version, only_if: metrics.auc * 100 > 80 and metrics.rmse < 80", None),
+        ("when: version, only_if: 0 < 92.5 <= champion.metrics.auc", "write 0.925."),
+        ("when: version, only_if: metrics.auc * 100 > 80 and metrics.logloss < 80", None),
+        ("when: version, only_if: metrics.rmse < 3", "auc, logloss, not by rmse"),
+        ("when: version, budget: 0", "never acts"),
         ("when: version, only_if: age > 604800", "age is in days"),
         ("when: version, only_if: age > 30 * 86400", "age is in days"),
         ("when: version, only_if: ''", "has no condition"),
@@ -307,3 +310,16 @@ def test_columns_of_models_and_monitors_are_checked(shop: Path, typo: str, count
     spec = f"{{family: shop.slow, columns: ['spending{typo}:*', score], segment: card{typo}}}"
     add(shop, "x.yaml", resource("Monitor", spec))
     assert ["no declared column" in each for each in load_paths([shop])[2]] == [True] * count
+
+
+def test_python_methods_take_times_and_durations(
+    applied: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """In rows, a duration is a number of microseconds, which gets a warning."""
+    store, now = python_api.open(), datetime.now(UTC)
+    for since in (now - timedelta(1), timedelta(1), days(1)):
+        assert len(store.audit(since=since)) == len(store.audit(since="1d")) > 0
+    assert list(store.logs(since=timedelta(1))) == list(store.logs())
+    store.ingest("payments", [{"card": "a", "paid_at": now, "amount": days(7)}])
+    assert "'amount' has durations" in caplog.text
+    assert "no path was given" in store.plan()["warnings"][0]

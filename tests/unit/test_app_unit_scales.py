@@ -142,3 +142,10 @@ def test_habits_from_other_libraries_get_a_hint() -> None:
         view(x=f.count()).test([ROW], 1_796_083_200)
     with pytest.raises(f.DefinitionError, match="Use when"):
         np.where(col("n") > 1, 1, 0)
+
+
+def test_a_feature_in_seconds_that_is_named_after_days_gets_a_warning() -> None:
+    """A window or a minimum in its name is no unit."""
+    features = dict.fromkeys(("days_late", "late_min", "late_30_days"), f.min(LATE))
+    [warning] = unit_warnings([], resources(view(**features, days_due=f.min(LATE / f.days(1)))))
+    assert "days_late is in seconds" in warning

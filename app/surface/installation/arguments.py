@@ -134,6 +134,11 @@ def time_text(moment: Moment | None) -> str | None:
     return written_time(check_microseconds(value) if isinstance(value, int) else micros(value))
 
 
+def since_text(since: datetime | Length) -> str:
+    """The start of a period that lasts until now, given as a time or as its length."""
+    return (time_text(since) if isinstance(since, date) else length_text(since)) or ""
+
+
 def length_text(length: Length | None) -> str | None:
     """A length of time as text; text stays as it is."""
     if length is None or isinstance(length, str):

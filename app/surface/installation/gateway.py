@@ -6,8 +6,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from tondo.app import operations
+from tondo.app.errors import BadInput
 from tondo.app.surface.installation.calls import Calls
 from tondo.app.surface.results import Listing, Result
+from tondo.features.durations import as_duration, is_duration
 
 
 class Gateway(Calls):
@@ -26,6 +28,8 @@ class Gateway(Calls):
 
         They are day, project, key, user, model, and served, which is the provider's model.
         """
+        if is_duration(as_duration(days)):
+            raise BadInput("days= takes a number, not a duration", "Write, for example, days=30.")
         return Listing(self._do(operations.gateway.costs, by=by, days=days))
 
     def llm_keys(self) -> Listing:

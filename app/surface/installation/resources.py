@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 from tondo.app import operations
+from tondo.app.surface.installation.arguments import Length, length_text, since_text
 from tondo.app.surface.installation.calls import Calls, with_warnings
 from tondo.app.surface.output import note
 from tondo.app.surface.results import Listing, Result, has_notes
@@ -81,12 +83,14 @@ class Resources(Calls):
         """Updates the tables in the company's catalog; each that cannot be has a ``problem``."""
         return Listing(self._work(operations.lake.publish, "publish"))
 
-    def audit(self, of: str = "", actor: str = "", since: str = "") -> Listing:
+    def audit(self, of: str = "", actor: str = "", since: datetime | Length = "") -> Listing:
         """Who changed which resource or model version; ``since`` is a time, or ``7d`` for a week.
 
         ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``.
         """
-        return Listing(self._do(operations.people.audit, of=of, actor=actor, since=since))
+        return Listing(
+            self._do(operations.people.audit, of=of, actor=actor, since=since_text(since))
+        )
 
     def verify_audit(self) -> Listing:
         """Checks every audit log; ``problem`` is empty if one is intact."""
@@ -103,10 +107,10 @@ class Resources(Calls):
         role: str = "",
         projects: Iterable[str] = (),
         only: Iterable[str] = (),
-        length: str | None = None,
+        length: Length | None = None,
     ) -> str:
         """Makes an API key, valid for a time such as ``90d``; its text is shown only once."""
-        about = {"role": role, "projects": [*projects], "only": [*only], "for": length}
+        about = {"role": role, "projects": [*projects], "only": [*only], "for": length_text(length)}
         created = Result(self._do(operations.people.create_key, request={"name": name, **about}))
         for remark in created.get("remarks", ()) if has_notes.get() else ():
             note(f"warning: {remark}")  # the command gets only the key

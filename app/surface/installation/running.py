@@ -40,18 +40,20 @@ class Running(Calls):
         """The alerts of the last 30 days, the latest first."""
         return Listing(self._do(operations.running.alerts))
 
-    def silence(self, resource: str, length: str, reason: str = "") -> Result:
+    def silence(self, resource: str, length: Length, reason: str = "") -> Result:
         """Delivers no alerts of ``Kind/name`` for a time such as ``2h``; ``0s`` ends that."""
-        request = {"resource": resource, "for": length, "reason": reason}
+        request = {"resource": resource, "for": length_text(length), "reason": reason}
         return Result(self._do(operations.running.silence, request=request))
 
     def test_alerts(self) -> None:
         """Sends a test alert to all receivers."""
         self._do(operations.running.test_alerts)
 
-    def logs(self, request_id: str = "", since: str = "1d") -> Listing:
+    def logs(self, request_id: str = "", since: Length = "1d") -> Listing:
         """What all processes have logged, the oldest first, or all that is known of a request."""
-        return Listing(self._do(operations.diagnostics.read_logs, request=request_id, since=since))
+        return Listing(
+            self._do(operations.diagnostics.read_logs, request=request_id, since=length_text(since))
+        )
 
     def rollout(self, deployment: str, order: str = "", *, reason: str = "") -> Result:
         """Shows how a new version takes over, or pauses, resumes, promotes or aborts it.

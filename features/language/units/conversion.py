@@ -79,6 +79,7 @@ class Units:
                 quantity = MICROSECONDS if says_microseconds(name) else UNKNOWN
             scales = ScaleCheck(self._quantity_of_leaf)
             quantity = replace(quantity, scale=scales.check(result))
+            scales.check_name(name, quantity.scale)
             if scales.warnings and not self._current.warnings:  # else they repeat the same cause
                 self._current.warn(scales.warnings[0])
             converted[name], self.features[name] = result, quantity  # type: ignore[assignment]

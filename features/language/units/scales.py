@@ -46,6 +46,18 @@ class ScaleCheck:
         scales = [self._visit(expr) for expr in feature.expressions()]
         return scales[0] if feature.kind in _SAME_UNIT else None
 
+    def check_name(self, name: str, scale: Scale | None) -> None:
+        """Warns about a feature such as days_since that is a plain difference of times."""
+        unit = unit_in_name(name) or 0
+        if (
+            scale == Scale(SECOND, base=SECOND)
+            and unit > SECOND
+            and unit_name(unit) in name.lower()
+        ):
+            self.warnings.append(
+                f"is in seconds, despite its name. Divide by {unit_name(unit)}(1)."
+            )
+
     def _visit(self, expr: Expr, is_factor: bool = False) -> Scale | None:
         if not isinstance(expr, Call):
             return self._visit_leaf(expr)
