@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from typing import Any
 
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import MatrixColumn
@@ -30,7 +31,7 @@ def failing_values(
     return []
 
 
-def failing_indexes(runtime: Runtime, values: dict[int, object], samples: Matrix) -> Iterator[int]:
+def failing_indexes(runtime: Runtime, values: dict[int, Any], samples: Matrix) -> Iterator[int]:
     """The columns whose entry in ``values`` alone makes a sample fail. Raises ProcessEnded."""
     if not len(samples) or _fails(runtime, samples[:1]):
         return
