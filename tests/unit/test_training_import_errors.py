@@ -160,7 +160,7 @@ def test_records_are_read_by_name(result: Any) -> None:
     assert read_result(result).tolist() == [[3, 1], [4, 2]]
 
 
-@pytest.mark.parametrize("result", [["a", "b"], [[1], [2, 3]], object()])
+@pytest.mark.parametrize("result", [["a", "b"], [[1], [2, 3]], object(), np.ones((2, 2), "m8[s]")])
 def test_other_results_are_described(result: Any) -> None:
     """Training reports this message as a BadInput."""
     with pytest.raises(ValueError, match=r"^predict returned .* cannot be read as numbers"):

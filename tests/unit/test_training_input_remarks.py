@@ -149,3 +149,12 @@ def test_a_class_gets_no_rounded_integer_without_a_warning(
     )
     assert (answers == [3]) == is_text
     assert caplog.text.count("2**53 in id") == (not is_text)
+
+
+def test_a_single_category_in_another_case_is_reported(tmp_path: Path) -> None:
+    """As after cleaning some values in a notebook."""
+    rarest = OWN.zone.value_counts().index[-1]
+    rows = OWN[["zone"]].replace(rarest, f"{rarest.swapcase()} ").astype("category")
+    assert "not among its categories" in remark_of(
+        trees(".txt", rows), tmp_path / "m.txt", ["zone"]
+    )

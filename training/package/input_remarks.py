@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any
 
@@ -10,6 +11,8 @@ from tondo.features.plan import ServicePlan
 from tondo.training.package.columns import MatrixColumn, output_types
 from tondo.training.package.file_columns import is_generic, listed
 from tondo.training.package.fitted_types import FamilyRows
+
+_USUAL_UNKNOWN_SHARE = 0.05
 
 
 def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: str = "") -> str:
@@ -35,14 +38,20 @@ def position_remark(plan: ServicePlan, columns: Sequence[MatrixColumn], tensor: 
 def unknown_categories_remark(
     column: MatrixColumn, categories: Iterable[Any], rows: FamilyRows
 ) -> str:
-    """A remark if most rows have a value that the model does not know, as after lowercasing."""
+    """A remark if the model does not know many rows' values, or knows them in another case."""
     known = set(categories)
-    counts = rows.values(column).drop_null().value_counts().to_pylist()
-    unknown = sum(each["counts"] for each in counts if each["values"] not in known)
-    total = sum(each["counts"] for each in counts)
-    if 2 * unknown <= total:
+    pairs = rows.values(column).drop_null().value_counts().to_pylist()
+    counts = Counter({each["values"]: each["counts"] for each in pairs})
+    unknown = Counter({value: count for value, count in counts.items() if value not in known})
+    normalized = {_normalized(value) for value in known}
+    is_respelled = any(_normalized(value) in normalized for value in unknown)
+    if not is_respelled and unknown.total() <= _USUAL_UNKNOWN_SHARE * counts.total():
         return ""
     return (
-        f"{unknown / total:.0%} of the values of {column.name} are not among its categories, "
-        "so check that they are spelled as in its training data"
+        f"{100 * unknown.total() / counts.total():.3g}% of the values of {column.name} are not "
+        "among its categories, so check that they are spelled as in its training data"
     )
+
+
+def _normalized(value: object) -> str:
+    return str(value).strip().casefold()

@@ -181,6 +181,8 @@ class Models(Calls):
         request["learnedUntil"] = time_text(learned_until)
         if positive_class != "":  # servers of earlier releases refuse these fields
             request["positiveClass"] = str(positive_class)
+        if not hasattr(classes, "__iter__"):
+            raise BadInput(f"classes={classes!r} is not a list", "List the names of the classes.")
         if names := [str(name) for name in classes]:
             request["classes"] = names
         if model_output:

@@ -141,12 +141,14 @@ class Predictor:
         if self._outputs and not isinstance(result, pd.DataFrame):
             result = pd.DataFrame(result)
         if not isinstance(result, (pd.Series, pd.DataFrame)):
+            _refuse_times(result)
             return np.ascontiguousarray(result, np.float64), None
         if isinstance(result, pd.DataFrame):
             columns = tuple(result.columns)
             if columns not in self._orders:
                 self._orders = {columns: self._chosen(list(columns))}
             result = result.iloc[:, self._orders[columns]]
+        _refuse_times(result)
         scores = np.ascontiguousarray(result.to_numpy(np.float64, na_value=np.nan))
         index = result.index
         if index.is_monotonic_increasing or index.dtype.kind not in "iu":
@@ -212,6 +214,13 @@ def _names(result: Any) -> list[str]:
         return [str(result.name)]
     shape = np.shape(result)
     return [str(index) for index in range(shape[1] if len(shape) > 1 else 1)]
+
+
+def _refuse_times(result: Any) -> None:
+    """NumPy would turn them into numbers of an unstated unit, and NaT into -9.2e18."""
+    dtypes = result.dtypes if isinstance(result, pd.DataFrame) else [getattr(result, "dtype", None)]
+    if any(getattr(dtype, "kind", "") in ("m", "M") for dtype in dtypes):
+        raise ValueError("times and timedeltas have no unit as numbers; use total_seconds()")
 
 
 def _labelled(result: Any) -> Any:
