@@ -9,6 +9,7 @@ import numpy as np
 
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.assumptions import column_assumptions, label_assumption
+from tondo.app.projects.draft.calendar_steps import steady_lag, step_lengths, with_steady_windows
 from tondo.app.projects.draft.effects import require_kept, require_key, require_links
 from tondo.app.projects.draft.forecast_notes import forecast_notes
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
@@ -22,6 +23,7 @@ from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.links import find_links, with_key_types
 from tondo.app.projects.draft.measures import count_groups, is_number, is_unique, key_codes, numbers
 from tondo.app.projects.draft.memorizing import find_memorized
+from tondo.app.projects.draft.mixed_rows import mixed_row_notes
 from tondo.app.projects.draft.omissions import explain_omissions
 from tondo.app.projects.draft.outcomes import Outcome, outcome_of
 from tondo.app.projects.draft.related import Related
@@ -41,6 +43,7 @@ from tondo.app.projects.draft.steps import AddTime
 from tondo.app.projects.draft.tables import SERIES, Table
 from tondo.app.projects.draft.tenants import Tenants
 from tondo.app.projects.draft.time_option import TimeChoice
+from tondo.app.projects.draft.time_parts import is_calendar_part
 from tondo.app.projects.draft.unnamed_keys import code_assumptions, quantity_notes, unnamed_keys
 from tondo.app.projects.draft.unused import link_notes, unused_tables
 from tondo.app.projects.draft.views import Facts, History, usual_window
@@ -139,6 +142,7 @@ def choose(
         if column in guidance.key or not screening.keeps(name, column)
     }
     subject: Subject | None = None
+    lag = 0
     if ahead:
         series = series_key(main, others, time, ids, guidance)
         series = _with_tenants(series, whole_keys)
@@ -147,7 +151,8 @@ def choose(
             main, series = main.as_one_series(), (SERIES,)
             routes.changes.setdefault(name, []).append(f"has the column {SERIES} as its key")
         ids |= set(series)
-        for note in forecast_notes(main, series, time, ahead):
+        lag = steady_lag(step_lengths(main, series, time), ahead)
+        for note in forecast_notes(main, series, time, ahead, lag):
             screening.note(note)
         if outcome.column.dtype != "str":
             for note in absent_period_notes(main, series, time, label):
@@ -177,12 +182,14 @@ def choose(
         if time and named and named not in own and not is_unique(main, named):
             own.append(named)
     time_parts = {n for step in main.steps if isinstance(step, AddTime) for _, n in step.parts}
+    time_parts |= {n for n in columns if is_calendar_part(n) and not screening.keeps(name, n)}
     quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
     # The past of the outcome itself, unless that looks further ahead than the forecast.
     reads_label = bool(ahead) and outcome.answer == "value"
     if reads_label := reads_label and named_horizon(main, time, label) <= ahead:
         quantities.insert(0, label)
     histories = [*_own_histories(main, time, own, quantities), *related.histories]
+    histories = [with_steady_windows(history, main, time, lag) for history in histories]
     by, split_notes = _split(main, outcome, time, subject)
     views: list[History | Facts] = [*histories, *facts]
     keys = {column for view in views for column in view.columns}
@@ -256,7 +263,7 @@ def choose(
         time,
         inputs,
         by,
-        ahead,
+        lag,
         histories,
         facts,
         screening.left_out,
@@ -264,6 +271,7 @@ def choose(
         unused=unused,
         notes=[
             *join_notes(tables, routes, links, unused),
+            *dict.fromkeys(mixed_row_notes(tables, routes, unused, facts)),
             *screening.notes,
             *link_notes(name, links),
         ],

@@ -13,7 +13,7 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.draft.file_dates import date_order_notes
 from tondo.app.projects.draft.findings import NO_VALUES, RARE, Finding, Values
 from tondo.app.projects.draft.label_columns import as_labels
-from tondo.app.projects.draft.number_columns import are_whole, as_numbers
+from tondo.app.projects.draft.number_columns import are_whole, as_numbers, unread_number_note
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.app.projects.draft.time_columns import (
     are_years,
@@ -112,6 +112,8 @@ def table_types(
         elif (error := findings[raw.name].error) is not None:
             unread.insert(0, UnreadTime(raw.name, error.what, error.hint))
         notes += findings[raw.name].notes
+        if raw.parts and all(raw.name != time.column for time in unread):
+            notes += filter(None, [unread_number_note(raw, values[raw.name], findings[raw.name])])
     if not any(finding.dtype == "time" for finding in findings.values()):
         notes += doubts
     return TableTypes(findings, format, notes, unread)

@@ -6,29 +6,36 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
+from tondo.app.projects.draft.calendar_steps import step_lengths
+from tondo.app.projects.draft.clock_changes import MARGIN, moves_with_clocks
 from tondo.app.projects.draft.future_times import is_plausible
 from tondo.app.projects.draft.horizons import duration_text
-from tondo.app.projects.draft.measures import key_codes, numbers
+from tondo.app.projects.draft.measures import numbers
+from tondo.app.projects.draft.past import Past
 from tondo.app.projects.draft.tables import Table
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 
-_NEARLY = 0.9
-"""Months and local days differ in length."""
 
-
-def forecast_notes(table: Table, series: Sequence[str], time: str, ahead: int) -> Iterator[str]:
-    """The horizon ``ahead`` (µs), and a warning if it is below one step or leaves few rows."""
+def forecast_notes(
+    table: Table, series: Sequence[str], time: str, ahead: int, lag: int
+) -> Iterator[str]:
+    """The horizon ``ahead`` and what its ``lag`` hides (µs); warns if it is very short or long."""
     horizon = duration_text(ahead)
     yield f"The model forecasts {horizon} ahead."
-    codes, times = key_codes(table, series), numbers(table.columns[time])
-    rows = np.flatnonzero((codes >= 0) & is_plausible(times))
-    rows = rows[np.lexsort((times[rows], codes[rows]))]
-    gaps = np.diff(times[rows])[np.diff(codes[rows]) == 0]
-    if not gaps.any():
+    lengths, times = step_lengths(table, series, time), numbers(table.columns[time])
+    if not len(lengths):
         return
-    step, span = _rounded(float(np.median(gaps[gaps > 0]))), _rounded(float(np.ptp(times[rows])))
-    if ahead < _NEARLY * step:
-        hint = f"For one step, write --ahead {duration(step)}."
+    step = _rounded(float(np.median(lengths)))
+    span = _rounded(float(np.ptp(times[is_plausible(times)])))
+    half_step = _rounded(step / 2)
+    if lag != ahead:
+        yield (
+            f"Months and years differ in length, so the lag is {duration_text(lag)}, which always "
+            "ends between the same two rows."
+        )
+    yield from _newest_row_notes(table, series, time, lag, half_step)
+    if ahead < half_step:
+        hint = f"If a row is only known one step after its {time}, write --ahead {duration(step)}."
         if ahead < HOUR and ahead % MINUTE == 0:
             hint += f" The unit m is minutes; for months, write --ahead {30 * ahead // MINUTE}d."
         yield (
@@ -40,6 +47,28 @@ def forecast_notes(table: Table, series: Sequence[str], time: str, ahead: int) -
             f"Check: --ahead is {horizon}, but {table.name} covers only {duration_text(span)}, so "
             "most rows have no history to learn from. Add earlier rows, or shorten --ahead."
         )
+
+
+def _newest_row_notes(
+    table: Table, series: Sequence[str], time: str, lag: int, half_step: int
+) -> Iterator[str]:
+    """Says how many rows back the newest one that features see is, as counted in the data."""
+    keys, times = [table.columns[name] for name in series], table.columns[time]
+    past = Past(keys, numbers(times), keys, times)
+    edge = -lag - (MARGIN if lag % DAY == 0 and moves_with_clocks(table, time) else 0)
+    distances = past.count(edge)[past.count(end=edge) > 0] + 1
+    if not len(distances):
+        return
+    low, high = (int(each) for each in np.quantile(distances, [0.05, 0.95], method="nearest"))
+    count = f"{low:,}" if low == high else f"{low:,} to {high:,}"
+    row = "the previous row" if high == 1 else f"{count} rows back"
+    note = (
+        f"Features see only rows more than {duration_text(lag)} before the one to predict: the "
+        f"newest of its series is {'usually ' if np.ptp(distances) else ''}{row}."
+    )
+    if low == high == 2:
+        note += f" If the previous row is known in time, write --ahead {duration(half_step)}."
+    yield note
 
 
 def _rounded(length: float) -> int:

@@ -29,6 +29,15 @@ _NUMBER = (
     r"|^\s*\d[\d.,' ]*[.,]\d+-\s*$"
 )
 _SIGN_AFTER = r"\s*(?i:-|cr|dr)"
+_QUANTITY = (
+    r"^\s*(?:[A-Z]{0,2}\p{Sc}|[A-Z]{3} |(?i:about|approx|ca|rs|kr)\.?|[-+<>=~≈≤≥(\s])*"
+    r"\d[\d.,' ]*(?:[^\d\s@]{0,12}(?: \pL{1,3})?| \pL+[23])\s*$"  # $5, 5 lb, <5, 5 m2
+    r"|^\D{0,12}\d[\d,]*[.,]\d+\D{0,20}$"  # any words around a fraction
+    r"|^(?:\d{1,3} ?(?:[dhms'\"]|hrs?|min|ft|in|lbs?|oz) ?){2,3}$"  # 1h 20m
+    r"|^\p{Sc}?\d{1,3}k? ?(?:-|to|/) ?\p{Sc}?\d{1,3}\D{0,8}$"  # 10-20, 120/80
+)
+"""A number with some decoration, but not a code such as C17, a date or an address."""
+_IS_TEXT = "is read as text"
 _SAMPLE = 1_000
 _FEW_VALUES = 20
 """Up to this many numbers may be the names of categories, together with such as 3+."""
@@ -96,6 +105,25 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     return finding
 
 
+def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:
+    """A warning for a column of quantities that stays text, unless its finding has one."""
+    if finding.dtype != "str" or any(_IS_TEXT in note for note in finding.notes):
+        return ""
+    if is_named_like_an_id(raw.name) or values.share(_QUANTITY) < MOSTLY:
+        return ""
+    if values.share(r"^\s*(?:0\d|\+\d{6})") > RARE:  # postal codes and phone numbers
+        return ""
+    forms = pc.replace_substring_regex(values.texts, r"-?\d[\d.,]*", "0")
+    if len(values.texts) <= _FEW_VALUES and not values.share(r"\p{Sc}|\d ?\pL"):
+        return ""  # categories such as 18-25 or 3+
+    texts = [values.texts[forms.index(form).as_py()].as_py() for form in forms.unique()[:2]]
+    examples = " and ".join(f"{text!r} ({raw.place_of(text)})" for text in texts)
+    return (
+        f"Check: {raw.name} {_IS_TEXT}, although it has numbers such as {examples}. If it is a "
+        "quantity, store plain numbers in one unit, and run init again."
+    )
+
+
 def _names_a_key(name: str) -> bool:
     return may_say_id(name) and not may_be_a_count(name)
 
@@ -150,7 +178,7 @@ def _with_several_units(raw: RawColumn, values: Values) -> Finding | None:
 
 def _as_text(raw: RawColumn, text: str, why: str) -> Finding:
     note = (
-        f"{raw.place_of(text)}: {text!r} {why}, so {raw.name} is read as text. If it should be a "
+        f"{raw.place_of(text)}: {text!r} {why}, so {raw.name} {_IS_TEXT}. If it should be a "
         "number, correct the file."
     )
     return Finding("str", notes=[] if is_named_like_an_id(raw.name) else [note])

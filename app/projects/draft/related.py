@@ -56,6 +56,7 @@ from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.snapshots import changes_with_outcome, stamped_period
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.app.projects.draft.time_option import TimeChoice
+from tondo.app.projects.draft.time_parts import is_calendar_part
 from tondo.app.projects.draft.views import Facts, History, fitting_windows, usual_window
 from tondo.features.durations import DAY
 from tondo.training.leaks import TOO_GOOD
@@ -573,6 +574,10 @@ class Related:
         shares = {}
         for column in columns_of(table, self._routes.values(table.name)):
             if self._screening.label(table.name, column.name) in self._screening.suspects:
+                continue
+            if is_calendar_part(column.name) and not self._screening.keeps(table.name, column.name):
+                hint = f"If it is a quantity, add --keep {table.name}.{column.name}"
+                self._screening.leave_out(table.name, column.name, f"it is part of a date. {hint}")
                 continue
             why = "it marks the newest row, which tells that no other will follow"
             if column.name in flags and self._screening.suspect(table.name, column.name, why):

@@ -71,6 +71,11 @@ def unit_and_topic(header: str) -> tuple[str, str]:
     return units[0] if len(units) == 1 else "", " ".join(w for w in words if w not in _UNITS)
 
 
+def is_calendar_part(name: str) -> bool:
+    """Whether a column is simply named month or the like. Short forms such as hr mean more."""
+    return name in _UNITS.values()
+
+
 def parts_of(table: Table, columns: Mapping[str, str], topic: str = "") -> TimeParts:
     """The time that columns, given by their units, make together."""
     parts, year = dict(columns), table.columns[columns["year"]]

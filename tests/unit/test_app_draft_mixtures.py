@@ -1,0 +1,96 @@
+"""``init --data`` with steps of uneven length, mixed units, and rows that do not belong."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from tests.unit.test_app_draft_structure import Draft
+from tondo.app.projects.draft.project import draft_project
+from tondo.features.durations import DAY
+from tondo.features.reading.format import Format
+
+
+def output(folder: Path, days: int = 0, link: tuple[str, ...] = (), **tables: pd.DataFrame) -> str:
+    """What init prints for these tables."""
+    for name, table in tables.items():
+        table.to_csv(folder / f"{name}.csv", index=False)
+    return "\n".join(
+        draft_project(
+            folder / "p", "p", [folder], "y", format=Format(), ahead=days * DAY, link=link
+        )
+    )
+
+
+def events(count: int = 900, frequency: str = "7h") -> pd.DataFrame:
+    """Rows with random values."""
+    random = np.random.default_rng(0)
+    dates = pd.date_range(end="2024-12-01", periods=count, freq=frequency)
+    return pd.DataFrame({"date": dates, "price": random.random(count), "y": random.random(count)})
+
+
+@pytest.mark.parametrize(
+    ("frequency", "days", "shift"),
+    [
+        *(("MS", days, shift) for days, shift in {0: 1, 16: 1, 27: 1, 30: 2, 365: 13}.items()),
+        ("ME", 31, 2),
+        ("BME", 60, 3),
+        ("QS", 90, 2),
+        ("QE", 30, 1),
+        ("YS", 365, 2),
+        ("28D", 28, 2),
+    ],
+)
+def test_steps_are_constant(tmp_path: Path, frequency: str, days: int, shift: int) -> None:
+    """Lags and windows equal those that pandas computes by position."""
+    rows = events(60, frequency).assign(store_id=1)
+    other = rows.assign(store_id=2, y=rows.y.to_numpy()[::-1])
+    text = output(tmp_path, days, sales=pd.concat([rows, other]))
+    spine = rows.drop(columns="y").assign(date=rows.date.dt.tz_localize("UTC"))
+    joined = Draft(tmp_path / "p", "").load().join(spine, "y_inputs", time="date").to_pandas()
+    expected = rows.price.shift(shift)
+    assert np.allclose(
+        joined.filter(like="price_mean").iloc[20:, 0], expected.rolling(3).mean()[20:]
+    )
+    if days:
+        assert np.allclose(joined.filter(like="price_last").iloc[20:, 0], expected[20:])
+        assert ("is the previous row" if shift == 1 else f"is {shift} rows back") in text
+
+
+@pytest.mark.parametrize(
+    "forms", [("{} lb", "{} kg"), ("${}", "£{}"), ("${}", "{} USD"), ("~{}", "<{}")]
+)
+def test_numbers_that_stay_text_are_named(tmp_path: Path, forms: tuple[str, str]) -> None:
+    """Also if the second form only appears late. Codes are not named."""
+    weights = [forms[n >= 1200].format(n / 4) for n in range(2000)]
+    rows = events(2000).assign(weight=weights, shelf=[f"C{n % 40}" for n in range(2000)])
+    text = output(tmp_path, orders_2023=rows[:1200], orders_2024=rows[1200:])
+    assert text.count("weight is read as text") == text.count("is read as text") == 1
+
+
+@pytest.mark.parametrize(
+    ("column", "values", "is_named"),
+    [
+        ("owner_type", ["Customer", "Product"], True),
+        ("content_type_id", [3, 4], True),
+        ("is_current", [0, 1], True),
+        ("is_deleted", ["Y", "N"], True),
+        ("media_type", ["text", "photo"], False),
+    ],
+)
+def test_rows_that_may_not_belong_are_named(
+    tmp_path: Path, column: str, values: list[object], is_named: bool
+) -> None:
+    """An ordinary category is no reason for a warning."""
+    ids = np.random.default_rng(1).integers(1, 61, 900)
+    text = output(
+        tmp_path,
+        link=("comments.owner_id=customers.id",),
+        orders=events().assign(customer_id=ids),
+        customers=pd.DataFrame({"id": range(1, 61), "age": ids[:60]}),
+        comments=pd.DataFrame({"owner_id": ids % 60 + 1, column: values * 450}),
+    )
+    assert ("whatever" in text) == is_named
