@@ -16,6 +16,7 @@ from tondo.app.projects.training_settings import read_settings
 from tondo.features.checks import how_to_write, is_round_in_another_unit
 from tondo.features.definitions import Source
 from tondo.features.durations import SECOND, duration, is_duration
+from tondo.features.language.units.quantities import PLAUSIBLE_TIMES
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel
@@ -70,12 +71,22 @@ def _option_problems(model: CanvasModel) -> Iterator[str]:
         yield 'quantiles= has no effect without answer="quantiles".'
     if kind != "probability" and gates.max_calibration_error is not None:
         yield f"max_calibration_error= is for probabilities, but the model answers {kind}."
+    ends = (end for name in ("train", "validate", "test") for end in _period(model.split, name))
+    earliest, latest = PLAUSIBLE_TIMES
+    for end in dict.fromkeys(end for end in ends if type(end) is int):
+        if end % SECOND and earliest < end * SECOND < latest:
+            yield f"its split has {end}, which is read as microseconds, in 1970. Use a datetime."
     limits = {"max_calibration_error": gates.max_calibration_error}
     if model.metric in FRACTION_METRICS:
         limits |= {"min_primary": gates.min_primary, "max_loss": gates.max_loss}
     for name, limit in limits.items():
         if limit is not None and 1 < limit <= 100:
             yield f"{name}= is a fraction. For {limit:g}%, write {limit / 100:g}."
+
+
+def _period(split: object, name: str) -> Sequence[object]:
+    period = getattr(split, name, ())
+    return period if isinstance(period, tuple | list) else ()
 
 
 def _bare_number_warnings(address: str, model: CanvasModel) -> Iterator[str]:

@@ -149,3 +149,21 @@ def test_a_feature_in_seconds_that_is_named_after_days_gets_a_warning() -> None:
     features = dict.fromkeys(("days_late", "late_min", "late_30_days"), f.min(LATE))
     [warning] = unit_warnings([], resources(view(**features, days_due=f.min(LATE / f.days(1)))))
     assert "days_late is in seconds" in warning
+
+
+@pytest.mark.parametrize("factor", [0.5, 0.8, 1.5, 2, 3])
+def test_an_ordinary_factor_does_not_hide_another_unit(factor: float) -> None:
+    """On either side, for each pair of units; with the conversion there is no warning."""
+    seconds = {"w_ms": 0.001, "w_s": 1, "w_min": 60, "w_hours": 3_600, "w_days": 86_400}
+    source = replace(SOURCE, schema=SCHEMA | dict.fromkeys(seconds, int))
+
+    def is_reported(expr: Any) -> bool:
+        return bool(unit_warnings([], resources(view(source, x=f.last(expr)))))
+
+    for (name, size), unit in itertools.product(seconds.items(), (60, 3_600, 86_400)):
+        assert is_reported(LATE / unit > col(name) * factor) == (size != unit), (name, unit)
+        assert is_reported(LATE * factor > col(name)) == (size != 1), name
+        converted = factor * size / unit
+        if not 0.1 < converted < 10:  # hours * 0.125 may be an eighth, or three times the days
+            assert not is_reported(LATE / unit > col(name) * converted), (name, unit)
+    assert is_reported(LATE - factor * col("n"))

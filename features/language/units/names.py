@@ -39,3 +39,8 @@ def unit_in_name(column: str) -> float | None:
 def unit_name(unit: float) -> str:
     """The name of the unit with this many µs; empty if it has none."""
     return next((names[0] for size, names in _UNITS.items() if math.isclose(unit, size)), "")
+
+
+def nearest_unit(length: float) -> float:
+    """The named unit that differs from so many µs by the smallest factor."""
+    return min(_UNITS, key=lambda unit: abs(math.log(length / unit)))

@@ -14,7 +14,7 @@ from tondo.features.aggregations import Aggregation
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
 from tondo.features.language.units.findings import has_lost_its_unit
-from tondo.features.language.units.names import unit_in_name, unit_name
+from tondo.features.language.units.names import nearest_unit, unit_in_name, unit_name
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES, Kind, Quantity, Scale
 from tondo.features.language.units.terms import number_in
 
@@ -109,6 +109,7 @@ class ScaleCheck:
             unit = factor.value * factor.unit
             if call.op != "mul":
                 return None if scale.column or unit <= 0 else replace(scale, unit=unit)
+            scale = _without_multiplier(scale)
             if scale.column and _are_different(scale.unit, unit):
                 self.warnings.append(
                     f"uses {_describe(scale)} as a number of {unit_name(unit)}. Multiply it by "
@@ -172,6 +173,8 @@ class ScaleCheck:
         return replace(first, is_epoch=first.is_epoch and not is_length)
 
     def _check_pair(self, first: Scale, second: Scale) -> None:
+        if not math.isclose(first.unit, second.unit):
+            first, second = _without_multiplier(first), _without_multiplier(second)
         if _are_different(first.unit, second.unit):
             self.warnings.append(
                 f"combines {_describe(first)} with {_describe(second)}. Convert the latter, in "
@@ -196,6 +199,11 @@ class ScaleCheck:
         """The column or feature that an operand passes on unconverted, if its unit is unknown."""
         while isinstance(expr, Call) and expr.op in (*_SAME_UNIT, "cast", "clip", "fill_null"):
             expr = expr.args[0]
+        if isinstance(expr, Call) and expr.op in ("mul", "div"):
+            value, factor = sorted(expr.args, key=lambda arg: number_in(arg) is not None)
+            number = 1 if isinstance(factor, DurationLit) else abs(number_in(factor) or 1)
+            # Such a factor is too small to be a conversion, and is not the confirming `* 1`.
+            return self._name_without_unit(value) if number != 1 and 0.01 < number < 24 else None
         if isinstance(expr, Col | Ref) and self._quantity_of(expr).kind is Kind.UNKNOWN:
             return expr.name
         return None
@@ -229,6 +237,15 @@ def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
     is_seconds = is_multiple(number, 3_600) and not is_multiple(length, SECOND / 10)
     is_seconds = is_seconds or bool(is_odd and name == "microseconds") or number == 3_600
     return SECOND if is_seconds and not scale.column else None
+
+
+def _without_multiplier(scale: Scale) -> Scale:
+    """The scale in its usual unit: term_days * 1.5 is in days, and wait_min * 90 in seconds."""
+    if not 0 < scale.unit < math.inf or unit_name(scale.unit):
+        return scale
+    multiplier = max(scale.unit / scale.base, scale.base / scale.unit)
+    is_conversion = multiplier > 11 and not math.isclose(multiplier, 100)  # which gives percent
+    return replace(scale, unit=nearest_unit(scale.unit) if is_conversion else scale.base)
 
 
 def _scale_of_name(column: str) -> Scale | None:
