@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from typing import Any
 
 import yaml
@@ -73,8 +74,8 @@ class Resource:
     @property
     def definition(self) -> Definition | None:
         """The feature definition, for kinds that have one."""
-        definition: Definition | None = from_data(self.spec.get("definition"))
-        return definition
+        data = self.spec.get("definition")
+        return None if data is None else _parse_definition(_DefinitionData(repr(data), data))
 
     @property
     def fingerprint(self) -> str:
@@ -169,6 +170,21 @@ class Stored:
     created_at: int
     updated_at: int
     status: Status = field(default_factory=Status)
+
+
+@dataclass(frozen=True, slots=True)
+class _DefinitionData:
+    """The data of a definition as a cache key."""
+
+    text: str
+    data: Any = field(compare=False)
+
+
+@lru_cache(maxsize=1_024)
+def _parse_definition(key: _DefinitionData) -> Definition:
+    """Cached, because parsing checks every feature, and a plan asks for each many times."""
+    definition: Definition = from_data(key.data)
+    return definition
 
 
 def of_definition(definition: Definition, origin: str = "") -> Resource:
