@@ -148,6 +148,15 @@ class _Arithmetic:
     def __abs__(self) -> Any:
         return _with_unit(abs(plain(self)), _unit(self))
 
+    def __floor__(self) -> Any:
+        return _with_unit(math.floor(plain(self)), _unit(self))
+
+    def __ceil__(self) -> Any:
+        return _with_unit(math.ceil(plain(self)), _unit(self))
+
+    def __trunc__(self) -> Any:
+        return _with_unit(math.trunc(plain(self)), _unit(self))
+
     def __round__(self, digits: Any = None) -> Any:
         return _with_unit(round(plain(self), digits), _unit(self))
 

@@ -237,6 +237,7 @@ def _code_warnings(
     warnings = list(dropped.overwritten(creations, resources))
     for file, module in modules.items():
         warnings += [*unapplied.ineffective_code(file), *dropped.unused_generators(file, module)]
+        warnings += unapplied.unused_variants(file, vars(module))
         warnings += lost_unit_warnings(file, unapplied.syntax_tree(file), vars(module))
     files = {*modules, *(creation.file for creation in creations)}
     warnings += stale_module_warnings(set().union(*map(unapplied.imported_packages, files)))

@@ -127,6 +127,20 @@ def ineffective_code(file: Path) -> Iterator[str]:
                 )
 
 
+def unused_variants(file: Path, variables: Mapping[str, object]) -> Iterator[str]:
+    """Warnings for other models of the same family as ``MODEL`` that the file never uses."""
+    model = variables.get("MODEL")
+    if not (family := getattr(model, "family", None)):
+        return
+    names = [node for node in ast.walk(syntax_tree(file)) if isinstance(node, ast.Name)]
+    used = {name.id for name in names if isinstance(name.ctx, ast.Load)}
+    for name in names:
+        other = variables.get(name.id)
+        is_variant = other is not model and type(other) is type(model)
+        if name.id not in used and is_variant and getattr(other, "family", "") == family:
+            yield f"{file}:{name.lineno}: {name.id} is not used. Only MODEL is applied and trained."
+
+
 def _import(file: Path, directory: Path) -> str:
     parts = file.relative_to(directory).with_suffix("").parts
     parts = parts[:-1] if parts[-1] == "__init__" else parts

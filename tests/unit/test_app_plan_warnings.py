@@ -323,3 +323,13 @@ def test_python_methods_take_times_and_durations(
     store.ingest("payments", [{"card": "a", "paid_at": now, "amount": days(7)}])
     assert "'amount' has durations" in caplog.text
     assert "no path was given" in store.plan()["warnings"][0]
+
+
+def test_an_unused_variant_of_a_model_is_reported(shop: Path) -> None:
+    """It has the same family, so its address is applied."""
+    add(
+        shop,
+        "models/fraud/model.py",
+        "import dataclasses\nV2 = dataclasses.replace(MODEL, rounds=9)",
+    )
+    assert ["V2 is not used" in each for each in load_paths([shop])[2]] == [True]

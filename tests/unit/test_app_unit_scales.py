@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -167,3 +168,24 @@ def test_an_ordinary_factor_does_not_hide_another_unit(factor: float) -> None:
         if not 0.1 < converted < 10:  # hours * 0.125 may be an eighth, or three times the days
             assert not is_reported(LATE / unit > col(name) * converted), (name, unit)
     assert is_reported(LATE - factor * col("n"))
+
+
+def test_weeks_months_and_years_are_units_too() -> None:
+    """In columns and in the names of features, also with their average lengths."""
+    lengths = {"n_days": 1, "n_weeks": 7, "n_months": 30.44, "n_years": 365.25}
+    source = replace(SOURCE, schema=SCHEMA | dict.fromkeys(lengths, int))
+    for (name, size), days in itertools.product(lengths.items(), lengths.values()):
+        unit = f.days(1) * days
+        features = {
+            "a": LATE / unit > col(name),
+            "b": col("at") + col(name) * unit,
+            name: LATE / unit,
+        }
+        planned = view(source, **{key: f.last(expr) for key, expr in features.items()})
+        assert len(unit_warnings([], resources(planned))) == 3 * (size != days), (name, days)
+
+
+@pytest.mark.parametrize("rounding", [round, math.floor, math.ceil, math.trunc])
+def test_a_rounded_duration_keeps_its_unit(rounding: Any) -> None:
+    """Ten days are more than a second and a half."""
+    assert value(f.last(rounding(f.seconds(3) / 2) < LATE)) is True

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from tondo.features.durations import DAY, MILLISECOND, MINUTE, SECOND, duration, is_multiple
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Col, DurationLit, Expr, Lit
-from tondo.features.language.units.names import unit_in_name, unit_name
+from tondo.features.language.units.names import unit_call, unit_in_name
 from tondo.features.language.units.quantities import Kind, says_microseconds
 from tondo.features.language.units.terms import Term, number_in
 
@@ -122,7 +122,7 @@ def _unit_hint(terms: Sequence[Term]) -> str:
     for expr in (term.expr for term in terms if not term.quantity.needs_unit):
         unit = unit_in_name(expr.name) if isinstance(expr, Col) else None
         if unit and unit >= MILLISECOND:
-            return f"Going by its name, divide the duration by {unit_name(unit)}(1)."
+            return f"Going by its name, divide the duration by {unit_call(unit)}."
     return _UNIT_HINT
 
 

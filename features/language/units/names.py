@@ -15,6 +15,9 @@ _UNITS = {
     MINUTE: ("minutes", "mins", "min"),
     HOUR: ("hours", "hrs", "hr", "h"),
     DAY: ("days",),
+    7 * DAY: ("weeks", "wks"),
+    30 * DAY: ("months", "mths"),
+    365 * DAY: ("years", "yrs"),
 }
 """The name of each unit, and the other suffixes that stand for it."""
 _NOT_A_LENGTH = re.compile(r"(\d|(^|_)(per|last|past|m|km))_[a-z]+$")
@@ -38,9 +41,17 @@ def unit_in_name(column: str) -> float | None:
 
 def unit_name(unit: float) -> str:
     """The name of the unit with this many µs; empty if it has none."""
-    return next((names[0] for size, names in _UNITS.items() if math.isclose(unit, size)), "")
+    tolerance = 0.04 if unit > 28 * DAY else 1e-9  # months and years have no exact length
+    sizes = (size for size in _UNITS if math.isclose(unit, size, rel_tol=tolerance))
+    return next((_UNITS[size][0] for size in sizes), "")
+
+
+def unit_call(unit: float) -> str:
+    """A named unit of a millisecond or more as code, such as ``hours(1)`` or ``days(7)``."""
+    return f"days({round(unit / DAY)})" if unit > DAY else f"{unit_name(unit)}(1)"
 
 
 def nearest_unit(length: float) -> float:
     """The named unit that differs from so many µs by the smallest factor."""
-    return min(_UNITS, key=lambda unit: abs(math.log(length / unit)))
+    # Weeks are so close to days that a third of some days would pass for them.
+    return min(_UNITS.keys() - {7 * DAY}, key=lambda unit: abs(math.log(length / unit)))

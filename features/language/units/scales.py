@@ -14,7 +14,7 @@ from tondo.features.aggregations import Aggregation
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
 from tondo.features.language.units.findings import has_lost_its_unit
-from tondo.features.language.units.names import nearest_unit, unit_in_name, unit_name
+from tondo.features.language.units.names import nearest_unit, unit_call, unit_in_name, unit_name
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES, Kind, Quantity, Scale
 from tondo.features.language.units.terms import number_in
 
@@ -47,15 +47,15 @@ class ScaleCheck:
         return scales[0] if feature.kind in _SAME_UNIT else None
 
     def check_name(self, name: str, scale: Scale | None) -> None:
-        """Warns about a feature such as days_since that is a plain difference of times."""
-        unit = unit_in_name(name) or 0
-        if (
-            scale == Scale(SECOND, base=SECOND)
-            and unit > SECOND
-            and unit_name(unit) in name.lower()
-        ):
+        """Warns about a feature such as days_since whose value is in another unit."""
+        unit = unit_in_name(name)
+        if unit is None or scale is None or scale.column or scale.base != SECOND:
+            return
+        is_spelled_out = unit >= MILLISECOND and unit_name(unit) in name.lower()
+        if is_spelled_out and _are_different(unit, scale.unit):
             self.warnings.append(
-                f"is in seconds, despite its name. Divide by {unit_name(unit)}(1)."
+                f"is in {_describe(scale)}, despite its name. Divide the difference of times by "
+                f"{unit_call(unit)}."
             )
 
     def _visit(self, expr: Expr, is_factor: bool = False) -> Scale | None:
@@ -218,7 +218,7 @@ def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
         low, high = PLAUSIBLE_TIMES
         units = (unit for unit in (1, MILLISECOND, SECOND) if low <= number * unit <= high)
         return next((unit for unit in units if _are_different(unit, scale.unit)), None)
-    if name in ("hours", "days"):
+    if scale.unit > 2 * MINUTE:
         smaller = (1, MILLISECOND, SECOND)
         return next((unit for unit in smaller if is_multiple(number * unit, DAY)), None)
     is_millis = is_multiple(number, 3_600_000) and not is_multiple(number, SECOND)
@@ -264,4 +264,5 @@ def _describe(scale: Scale) -> str:
 
 
 def _factor(ratio: float) -> str:
-    return f"* {ratio:_.0f}" if ratio >= 1 else f"/ {1 / ratio:_.0f}"
+    sign, number = ("*", ratio) if ratio >= 1 else ("/", 1 / ratio)
+    return f"{sign} {round(number) if is_multiple(number, 1) else number:_}"
