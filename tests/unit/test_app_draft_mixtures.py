@@ -9,6 +9,7 @@ import pandas as pd
 import pytest
 
 from tests.unit.test_app_draft_structure import Draft
+from tondo.app.errors import BadInput
 from tondo.app.projects.draft.project import draft_project
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
@@ -94,3 +95,31 @@ def test_rows_that_may_not_belong_are_named(
         comments=pd.DataFrame({"owner_id": ids % 60 + 1, column: values * 450}),
     )
     assert ("whatever" in text) == is_named
+
+
+@pytest.mark.parametrize(("year", "week"), [("%G", "%V"), ("%Y", "%V"), ("%Y", "%W")])
+def test_other_week_numbers_than_iso_get_a_check(tmp_path: Path, year: str, week: str) -> None:
+    """Their first or last week falls on another one."""
+    rows = events(300, "W")
+    dates = rows.pop("date").dt
+    rows = rows.assign(year=dates.strftime(year).astype(int), week=dates.strftime(week).astype(int))
+    assert ("which is no ISO week" in output(tmp_path, sales=rows)) == (year != "%G")
+
+
+@pytest.mark.parametrize("first_month", [1, 4, 10])
+def test_fiscal_years_get_a_check(tmp_path: Path, first_month: int) -> None:
+    """Also if the column is simply called year."""
+    rows = events(120, "MS")
+    dates = rows.pop("date").dt
+    rows = rows.assign(year=dates.year - (dates.month < first_month), month=dates.month)
+    assert ("may not begin in January" in output(tmp_path, sales=rows)) == (first_month > 1)
+
+
+@pytest.mark.parametrize("time", ["orders.date", "date"])
+def test_a_time_that_the_labels_lack_is_refused(tmp_path: Path, time: str) -> None:
+    """The rows would be split at random all the same."""
+    rows = events().rename_axis("order_id")
+    rows.pop("y").to_csv(tmp_path / "outcomes.csv")
+    rows.to_csv(tmp_path / "orders.csv")
+    with pytest.raises(BadInput, match="Join that column to the file of outcomes"):
+        draft_project(tmp_path / "p", "p", [tmp_path], "y", format=Format(), time=time)

@@ -12,6 +12,7 @@ import numpy as np
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.guidance import Guidance
 from tondo.app.projects.draft.measures import count_groups, key_codes, numbers
+from tondo.app.projects.draft.other_calendars import other_calendar_notes
 from tondo.app.projects.draft.preparing import unused_name
 from tondo.app.projects.draft.routes import time_of_events
 from tondo.app.projects.draft.tables import Table
@@ -122,6 +123,7 @@ def with_linked_time(table: Table) -> Table:
 def _add(table: Table, parts: TimeParts, hint: str = "") -> tuple[Table, str]:
     name = unused_name("event_time", {*table.columns, *table.left_out})
     notes = [f"The time of {table.name} is taken from {parts}. {hint}"] if hint else []
+    notes += other_calendar_notes(table, parts)
     if missing := table.rows - parts.values.known:
         notes.append(f"{missing:,} rows of {table.name} have no valid time, and are not used.")
     return replace(with_time(table, name, parts), notes=[*table.notes, *notes]), name

@@ -18,7 +18,7 @@ def random_split_note(table: Table, by: Sequence[str]) -> str:
     return (
         f"Rows are split at random{together}, so the score holds for more rows from the same "
         "subjects and period. To test on new subjects, add --key COLUMN; on later rows, "
-        "--time COLUMN."
+        f"--time COLUMN. Both take columns of {table.name}."
     )
 
 

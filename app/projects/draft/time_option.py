@@ -89,6 +89,13 @@ def read_time_options(
         if (time := times[main.name]) in main.columns:
             reserved = _reserved(main, predicted, guidance)
             by_name[main.name] = with_time_of_day(by_name[main.name], time, reserved, is_main=True)
+    linked = [f"{table}.{name}" for table, name in times.items() if name]
+    if linked and not times[main.name]:
+        raise BadInput(
+            f"--time {linked[0]} has no effect, because {main.name}, which has the column to "
+            "predict, has no time",
+            f"Join that column to the file of {main.name}, or leave out this option.",
+        )
     if times[main.name]:
         for table in (table for table in tables if table.name not in times):
             reserved = _reserved(table, predicted, guidance)
@@ -117,7 +124,8 @@ def _time_column(
 ) -> tuple[Table, str]:
     is_one = any(_has_column(table, spelling) for table in tables)
     first, *others = [spelling] if is_one else [part.strip() for part in spelling.split(",")]
-    among = [main] if _has_column(main, first) or "." not in first else tables
+    is_elsewhere = "." in first or (not event_time(main) and is_one)
+    among = tables if is_elsewhere and not _has_column(main, first) else [main]
     table, column = find_column(among, first, "--time")
     if others or column.has_years:
         names = [column.name, *(find_column([table], each, "--time")[1].name for each in others)]
