@@ -272,6 +272,8 @@ def _length(unit: str, count: Any, size: int) -> Duration:
         raise DefinitionError(
             f"{unit}() was given a duration, not a number of {unit}", "Use that duration itself."
         )
+    if isinstance(count, float) and count.is_integer():  # as total_seconds() gives
+        count = int(count)
     if isinstance(count, bool) or not isinstance(count, Integral):
         raise DefinitionError(
             f"{unit}({count!r}) is not a whole number of {unit}",

@@ -20,7 +20,8 @@ def did_you_mean(name: str, known: Iterable[str], kind: str) -> str:
     near = difflib.get_close_matches(name, names, n=3)
     if near:
         return f"Did you mean {', '.join(near)}?"
-    return f"Known {kind}: {', '.join(names[:12]) or 'none'}."
+    more = f" and {len(names) - 12:,} more" if len(names) > 12 else ""
+    return f"Known {kind}: {', '.join(names[:12]) or 'none'}{more}."
 
 
 def short_name(name: str) -> str:

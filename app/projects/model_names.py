@@ -43,9 +43,9 @@ def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library
     if spine:
         yield from _unmatched(f"{address}: segments", model.segments, [*spine, *outputs])
     for monitor in monitors:
-        # Other names may be those of scores, which depend on the trained version.
-        features = [name.partition("[")[0] for name in monitor.spec["columns"] if ":" in name]
-        yield from _unmatched(f"{monitor.address}: columns", features, outputs)
+        patterns = [name.partition("[")[0] for name in monitor.spec["columns"]]
+        watchable = [*outputs, *(model.columns or ()), "score"]
+        yield from _unmatched(f"{monitor.address}: columns", patterns, watchable)
         if spine and (segment := monitor.spec["segment"]):
             yield from _unmatched(f"{monitor.address}: segment", [segment], [*spine, *outputs])
 

@@ -168,6 +168,7 @@ def _reviewed(
         remarks = list(review(read, stored, views))
         remarks += missing_ids(stored, lake, report.snapshot)
         remarks += rule_constant_remarks(stored, read, report.broken_rules, lake)
+        remarks += _sharing_remarks(library, source)
         if not source.has_facts:
             values = {n for v in views for each in v.aggregations.values() for n in each.columns()}
             columns = [name for name in stored.given_columns if name in values]
@@ -191,6 +192,18 @@ def _reviewed(
             if not (source.event_id or again or report.doubled):
                 remarks += reload_remarks(read, earlier, stored, views, report.rows)
         return remarks
+
+
+def _sharing_remarks(library: Library, source: Source) -> list[str]:
+    """A copied source that kept its table= merges two kinds of events."""
+    sources = (each for each in library.definitions() if isinstance(each, Source))
+    if all(other.table != source.table or other.name == source.name for other in sources):
+        return []
+    # The other source stays unnamed, as its project may be hidden from the caller.
+    return [
+        f"another source also reads {source.table}, so it sees this load too, and --replace "
+        "removes the rows of both. If their events differ, give each its own table="
+    ]
 
 
 def _needed(library: Library, source: Source) -> dict[str, DType | None]:

@@ -398,3 +398,11 @@ def test_a_misspelled_text_in_a_rule_is_reported(
     project.apply(Definition().code().replace("**", rule))
     remarks = project.load(monthly_rows({"id": "test"}) * 2).err
     assert ("matches no row" in remarks) == is_reported
+
+
+def test_a_load_says_that_another_source_shares_its_table(project: Project) -> None:
+    """As after copying a source without changing its table."""
+    project.apply(Definition().code())
+    assert "another source" not in project.load(ROWS[:1]).err
+    project.apply(Definition().code() + Definition().code("t"))
+    assert "another source also reads lake.s" in project.load(ROWS[1:], source="t").err

@@ -74,6 +74,11 @@ class Units:
             self._current = self.findings[name] = Findings()
             with located(f"{view}:{name}"):
                 result, quantity = self._convert_feature(features[name])
+            if quantity.kind is Kind.POWER and _multiplies_by_duration(features[name], quantity):
+                self._current.warn(
+                    "multiplies a length of time by a duration. For a number of days, divide by "
+                    "days(1)."
+                )
             epochs.check(name, features[name], self._current)
             if quantity.kind in (Kind.UNKNOWN, Kind.CONSTANT):
                 quantity = MICROSECONDS if says_microseconds(name) else UNKNOWN
@@ -168,6 +173,15 @@ class Units:
             return PENDING  # type checking reports the name
         by_name = MICROSECONDS if says_microseconds(expr.name) else UNKNOWN
         return self._measured.get(expr.name, by_name)
+
+
+def _multiplies_by_duration(feature: Aggregation | Expr, quantity: Quantity) -> bool:
+    """Whether a feature is a square of time because its last step multiplies by a duration."""
+    if isinstance(feature, Aggregation) and feature.kind == "variance":
+        return False
+    value = feature.of if isinstance(feature, Aggregation) else feature
+    factors = value.args if isinstance(value, Call) and value.op == "mul" else ()
+    return quantity.power == 2 and any(isinstance(factor, DurationLit) for factor in factors)
 
 
 def _is_rounding(call: Call) -> bool:
