@@ -28,6 +28,7 @@ from tondo.training.promotion import Margin, Numbers, no_margin
 from tondo.training.retrieval import items_of, judged
 from tondo.training.spine import LABEL
 from tondo.training.steps import RunContext
+from tondo.training.target_remarks import CHAMPION_TOLERANCE, weak_target_remarks
 
 Join = Callable[[ServicePlan, pa.Table], pa.Table]
 """Adds a plan's features to rows with their time, keys and request fields; keeps their order."""
@@ -89,6 +90,7 @@ class Comparison:
     note: str = ""
     flattered: Numbers | None = None
     margin: Margin = no_margin
+    remarks: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -145,6 +147,12 @@ def compare_with_champion(
         return chance_margin(metric, candidate, rival, groups, level)
 
     comparison = Comparison(measure(rival.outcomes, theirs), margin=margin)
+    if ours.kind == "values":
+        rows, champions = candidate.outcomes, rival.outcomes.score
+        weak = weak_target_remarks(
+            ours.names, rows.label, rows.score, "the champion", champions, CHAMPION_TOLERANCE
+        )
+        comparison = replace(comparison, remarks=tuple(weak))
     if len(unseen) == total:
         return comparison
     note = f"the {len(unseen):,} of {total:,} test rows that the champion has not learned from"

@@ -50,6 +50,7 @@ from tondo.training.provenance import CodeState, environment
 from tondo.training.retrieval import items_of, judged
 from tondo.training.stepping import Caching, Elsewhere, StepDone, Stepper
 from tondo.training.steps import RunContext
+from tondo.training.target_remarks import weak_target_remarks
 from tondo.training.trainers.port import FittedModel, Trainer
 
 
@@ -274,6 +275,10 @@ def _gated(
         decision = despite if isinstance(despite, Promote) else decision
     useless = constant.why_held(model.gates)
     remarks = [f"The champion was compared on {comparison.note}."] if comparison.note else []
+    remarks += comparison.remarks
+    if dataset.answer.kind == "values" and not useless:
+        names, means = dataset.answer.names, dataset.train.label.mean(axis=0)
+        remarks += weak_target_remarks(names, dataset.test.label, scores, "a constant", means)
     measured_now = comparison.champion or comparison.flattered or {}
     if decline := decline_remark(model.metric, measured_now, inputs.champion_recorded):
         remarks.append(decline)

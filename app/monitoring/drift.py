@@ -286,6 +286,7 @@ def compare_rows(
         rows,
         _column_name(spec.segment),
         {name: (texts[name], edges[name]) if name in texts else None for name in columns},
+        coded=[name for name in columns if reference[name].codes],
     )
     return check_segments({"": reference, **baselines}, {"": window, **windows}, _policy(spec))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
 import pyarrow as pa
@@ -13,7 +13,7 @@ from tondo.features.naming import did_you_mean
 from tondo.features.offline.training_set import load_training_set
 from tondo.serving.monitoring import Histogram
 from tondo.serving.monitoring.input_counts import histogram_in
-from tondo.training.package.baseline import binned_values, bins_of, text_bins
+from tondo.training.package.baseline import binned_values, bins_of, text_bins, with_codes
 from tondo.training.package.columns import input_values
 
 MOST_SEGMENTS = 50
@@ -46,15 +46,20 @@ def reference_rows(training_sets: Path, id: str, segment: str) -> pa.Table:
 
 
 def segment_histograms(
-    reference: pa.Table, window: pa.Table, segment: str, columns: Mapping[str, Texts | None]
+    reference: pa.Table,
+    window: pa.Table,
+    segment: str,
+    columns: Mapping[str, Texts | None],
+    coded: Collection[str] = (),
 ) -> tuple[Mapping[str, Histograms], Mapping[str, Histograms]]:
     """Reference and window histograms with the same edges, by ``column=value``.
 
-    The edges of numbers are the deciles of each segment, those of texts are given.
+    The edges of numbers are the deciles of each segment, those of texts are given. The
+    ``coded`` columns have integer codes, so that any other number is new.
     """
     parts = dict(_parts(reference, segment, MOST_SEGMENTS))
     baselines = {
-        name: {c: _reference(rows, c, texts) for c, texts in columns.items()}
+        name: {c: _reference(rows, c, texts, c in coded) for c, texts in columns.items()}
         for name, rows in parts.items()
     }
     windows = {
@@ -68,9 +73,11 @@ def segment_histograms(
     return baselines, windows
 
 
-def _reference(rows: pa.Table, column: str, texts: Texts | None) -> Histogram:
+def _reference(rows: pa.Table, column: str, texts: Texts | None, has_codes: bool) -> Histogram:
     if texts is None:
-        return histogram_in(bins_of(input_values(rows, column)))
+        values = input_values(rows, column)
+        bins = bins_of(values)
+        return histogram_in(with_codes(bins, values) if has_codes else bins)
     return histogram_in(text_bins(rows.column(column), *texts))
 
 

@@ -64,8 +64,8 @@ def refuse_strangers(keys: KeyCheck, authorization: bytes, path: str) -> None:
     if not keys.covers(authorization, path):
         raise Forbidden(
             f"the API key may not be used for {path}",
-            "Check the name. Predictions need a key for the model's project that has no --role; "
-            "an owner of the project can create one.",
+            "Check the name, or have an owner of the project create a key that covers it, such as: "
+            "tondo keys create client --only models/NAME",
         )
 
 

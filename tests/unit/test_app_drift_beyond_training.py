@@ -17,6 +17,7 @@ from tondo.app.api.console.drift_table import drift_table
 from tondo.app.control.input_ledger import Seen
 from tondo.app.control.specs import MonitorSpec
 from tondo.app.monitoring.drift import DriftResult, compare_counts, compare_rows
+from tondo.app.monitoring.segments import segment_histograms
 from tondo.app.surface.monitoring import _cells
 from tondo.features import col
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, check
@@ -281,3 +282,12 @@ def test_rare_whole_numbers_do_not_hide_values_beyond_the_range(extreme: float) 
     assert report.has_codes
     assert report.outside < report.outside_threshold
     assert "beyond the training range" in report.novelty
+
+
+def test_segments_see_a_new_code_within_the_range() -> None:
+    """Store 25 opens in one region."""
+    learned = pa.table({"region": ["n", "s"] * 900, "store": [10, 20, 40] * 600})
+    recent = pa.table({"region": ["n", "s"] * 100, "store": [25, 20] * 10 + [10] * 180})
+    _, windows = segment_histograms(learned, recent, "region", {"store": None}, ["store"])
+    new = {name: each["store"].outside for name, each in windows.items()}
+    assert new == {"region=n": 10, "region=s": 0}

@@ -9,6 +9,7 @@ from sklearn.metrics import log_loss
 
 from tondo.training.calibration import calibration_remarks
 from tondo.training.precision import lost_label_precision
+from tondo.training.target_remarks import weak_target_remarks
 
 
 @pytest.mark.parametrize("offset", [-3, 0, 2])
@@ -36,3 +37,12 @@ def test_a_label_that_float32_flattens_gets_a_remark():
     spread = np.random.default_rng(0).normal(0, 20, 500)
     assert "float32" in lost_label_precision(1.7e9 + spread)
     assert not any(map(lost_label_precision, (spread, 1.7e9 + spread * 1e6, np.full(9, 1.7e9))))
+
+
+def test_a_small_target_that_is_worse_than_a_constant_is_named():
+    """The large one is predicted well, so the pooled error looks good."""
+    labels = np.random.default_rng(0).normal(0, (1, 1_000), (500, 2))
+    scores, means = labels * (-1, 0.9), labels.mean(axis=0)
+    [remark] = weak_target_remarks(("small", "large"), labels, scores, "a constant", means)
+    assert "target small" in remark
+    assert f"against {labels[:, 0].std():.4g} for a constant" in remark

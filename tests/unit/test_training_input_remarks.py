@@ -11,6 +11,7 @@ from typing import Any
 import lightgbm
 import numpy as np
 import pandas as pd
+import pyarrow as pa
 import pytest
 import xgboost
 from skl2onnx import to_onnx
@@ -26,8 +27,10 @@ from tondo.features import col
 from tondo.features.errors import BadInput
 from tondo.training import custom_model, steps
 from tondo.training.dataset import make_dataset
+from tondo.training.package.columns import compile_table
 from tondo.training.package.input_remarks import position_remark
 from tondo.training.package.mlflow import file_in
+from tondo.training.trainers.estimators.gaps import filled
 from tondo.training.trainers.estimators.imported import load_here, reading
 from tondo.training.trainers.estimators.pickled import is_pickle, unpickled_model
 from tondo.training.trainers.estimators.readers import input_names_of
@@ -158,3 +161,12 @@ def test_a_single_category_in_another_case_is_reported(tmp_path: Path) -> None:
     assert "not among its categories" in remark_of(
         trees(".txt", rows), tmp_path / "m.txt", ["zone"]
     )
+
+
+def test_the_median_takes_the_place_of_nan_too(tmp_path: Path) -> None:
+    """That is how json.dumps writes a gap of pandas."""
+    model = Ridge().fit(OWN[["price"]], OWN.price)
+    _, dataset, _ = prepared(case_of(model, tmp_path / "m.joblib", ["price"], "value"), tmp_path)
+    [column] = filled(dataset, {dataset.columns[0].name: 7.0}).columns
+    rows = pa.table({column.expr.names()[0]: [1.0, None, np.nan]})
+    assert compile_table(dataset.plan, [column])(rows).ravel().tolist() == [1, 7, 7]

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from tondo.features.language.expressions import when
 from tondo.features.language.types import infer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import (
@@ -75,8 +76,10 @@ def filled(dataset: Dataset, values: dict[str, float]) -> Dataset:
         if column.name not in values:
             return column
         value = values[column.name]
-        is_bool = infer(column.expr, types) == "bool"
-        return replace(column, expr=column.expr.fill_null(value >= 0.5 if is_bool else value))
+        expr, dtype = column.expr, infer(column.expr, types)
+        if dtype == "float":  # to an estimator, NaN is a missing value too
+            expr = when(expr == expr, expr, None)
+        return replace(column, expr=expr.fill_null(value >= 0.5 if dtype == "bool" else value))
 
     # An imported estimator may have its own names for the inputs.
     columns = [fill(column) if _is_input(column, dataset) else column for column in dataset.columns]
