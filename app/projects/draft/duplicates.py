@@ -10,12 +10,14 @@ from itertools import accumulate
 import numpy as np
 
 from tondo.app.projects.draft.file_rows import FileRows
+from tondo.app.projects.draft.findings import NO_VALUES
 from tondo.app.projects.draft.guidance import Guidance
 from tondo.app.projects.draft.ids import as_key, is_named_id, is_row_id
 from tondo.app.projects.draft.key_names import is_own_key, names_a_row_number
 from tondo.app.projects.draft.measures import Ints, combined, count_groups, count_pairs, take
 from tondo.app.projects.draft.steps import DropDuplicates
 from tondo.app.projects.draft.tables import Column, Table
+from tondo.training.leaks import is_named_like_an_id
 
 _FEW, _NEARLY_ALL = 0.1, 0.98
 _ENOUGH_ROWS = 20
@@ -40,6 +42,14 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
     count = table.rows - len(kept)
     what = f"{table.name} has {count:,} duplicate {'row' if count == 1 else 'rows'}"
     proof = next((c.name for c in plain if _identifies(as_key(take(c, kept)), table)), "")
+    unread = [
+        n
+        for n, why in table.left_out.items()
+        if why != NO_VALUES and (is_named_like_an_id(n) or "binary" in why)
+    ]
+    if unread and not (proof and is_own_key(proof, table.name)):
+        # An id that was not read may tell the rows apart.
+        proof, what = "", f"{what} apart from {' and '.join(unread)}, which init cannot read"
     if drops is None and not proof:
         if len(names) < len(table.columns) or _are_coincidences(rows, names):
             return table.with_note(_equal_rows_note(table, names, count))

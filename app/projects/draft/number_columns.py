@@ -42,6 +42,7 @@ _SAMPLE = 1_000
 _FEW_VALUES = 20
 """Up to this many numbers may be the names of categories, together with such as 3+."""
 _FREQUENT = 20
+_MOST_CODES = 100
 
 
 def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None:
@@ -102,7 +103,26 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         unsigned = texts.filter(pc.match_substring_regex(texts, r"^[^%]*[1-9][^%]*$"))
         finding.read_as_empty(raw, unsigned.to_pylist(), "not a percentage")
         finding.notes.append(f"{raw.name} has percentages: 12% is read, and requested, as 0.12.")
+    finding.notes += _merged_code_notes(raw, texts)
     return finding
+
+
+def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
+    """A warning if two of a few distinct texts are one number, like the versions 3.1 and 3.10."""
+    if len(texts) > _MOST_CODES:
+        return []
+    spellings: dict[str, str] = {}
+    for text in sorted(
+        texts.filter(pc.match_substring_regex(texts, r"^\d+\.[1-9]\d*$")).to_pylist()
+    ):
+        if (other := spellings.setdefault(text.rstrip("0"), text)) != text:
+            note = (
+                f"Check: {raw.name} has {other!r} and {text!r} ({raw.place_of(text)}), which are "
+                "read as one number. If they are different versions or codes, write all values "
+                f"like v{text.replace('.', '_')}, and run init again."
+            )
+            return [note]
+    return []
 
 
 def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:

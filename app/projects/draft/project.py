@@ -25,6 +25,7 @@ from tondo.app.projects.draft.label_options import with_blanks_as_no
 from tondo.app.projects.draft.open_periods import with_period_starts
 from tondo.app.projects.draft.outcomes import Outcome, answer_notes
 from tondo.app.projects.draft.overlaps import without_overlap
+from tondo.app.projects.draft.pending_labels import pending_label_notes
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
 from tondo.app.projects.draft.restarting_ids import with_ids_per_file
 from tondo.app.projects.draft.row_counts import gap_note, incomplete_row_notes
@@ -109,6 +110,7 @@ def draft_project(
     ]
     choices = choose(tables, predicted, ahead, timing, guidance)
     _require_plain_keys(choices)
+    _require_plain_sources(choices)
     texts = files(name, choices, question(choices.outcome))
     prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
     script = PrepareFile(prepared, originals)
@@ -130,6 +132,7 @@ def draft_project(
     lines = [
         *_decided(choices),
         *(() if answer else answer_notes(choices.outcome)),
+        *pending_label_notes(choices),
         *_incomplete_rows(choices),
         *file_notes,
         *_unread(tables),
@@ -158,6 +161,15 @@ def _require_plain_keys(choices: Choices) -> None:
                 raise BadInput(
                     f"{cell}, but an id in scientific notation may have lost digits", EXPORT_IN_FULL
                 )
+
+
+def _require_plain_sources(choices: Choices) -> None:
+    for name, (table, _) in choices.sources().items():
+        if not name.isascii():
+            raise BadInput(
+                f"{name} cannot be the name of a source, which must be ASCII",
+                f"Rename {table.path} with only the letters a to z, digits and underscores.",
+            )
 
 
 def _several(option: str | Sequence[str]) -> Sequence[str]:

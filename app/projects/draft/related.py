@@ -51,6 +51,7 @@ from tondo.app.projects.draft.preparing import (
     with_period_end,
     without_later_rows,
 )
+from tondo.app.projects.draft.regular_times import regular_time_note
 from tondo.app.projects.draft.routes import TOO_LARGE, Routes, time_of_events
 from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.snapshots import changes_with_outcome, stamped_period
@@ -626,9 +627,15 @@ class Related:
             return table, time
         zone, past = table.format.zone or "UTC", self._past(table, join, time)
         period = stamped_period(table.columns[time], zone)
-        if not (period or self._reveals_same_day(past, table.columns[time])):
+        if not period and self._reveals_same_day(past, table.columns[time]):
+            period = "day"
+        predictions = self._main.columns[self._time]
+        self._screening.note(
+            regular_time_note(table.name, table.columns[time], predictions, period)
+        )
+        if not period:
             return table, time
-        name, period = unused_name(f"{time}_end", table.columns), period or "day"
+        name = unused_name(f"{time}_end", table.columns)
         delayed = with_period_end(table, name, time, period, zone)
         if all(  # a source has one event time for all its links
             (

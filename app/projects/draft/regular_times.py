@@ -1,0 +1,46 @@
+"""Points out linked tables whose regular times may be the starts of periods that they sum up."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tondo.app.projects.draft.measures import Ints
+from tondo.app.projects.draft.tables import Column
+
+_HOUR = 3_600_000_000
+_DAYS = {"": 0, "day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}
+_FEWEST_TIMES = 3
+_RARE, _MOST = 0.1, 0.8
+_TOLERANCE = 0.2
+"""How much periods may differ in length, as those between first business days do."""
+
+
+def regular_time_note(table: str, stamps: Column, predictions: Column, period: str) -> str:
+    """A warning if the stamps are further apart than ``period``, by which rows are delayed."""
+    starts = _without_strays(stamps.times)
+    if len(starts) < _FEWEST_TIMES:
+        return ""
+    gaps, delay = np.diff(starts), _DAYS[period] * 24 * _HOUR
+    spacing = float(np.median(gaps))
+    is_regular = (np.abs(gaps - spacing) <= _TOLERANCE * spacing).mean() >= _MOST
+    if not is_regular or spacing < max(_HOUR, (1 + _TOLERANCE) * delay):
+        return ""
+    ages = predictions.times - starts[np.searchsorted(starts, predictions.times, "right") - 1]
+    if not ((ages > delay) & (ages < spacing)).any():
+        return ""  # no prediction sees a row in the course of its period
+    hours = round(spacing / _HOUR)
+    count, unit = (round(hours / 24), "day") if hours >= 24 else (hours, "hour")
+    length = unit if count == 1 else f"{count} {unit}s"
+    return (
+        f"Check: {table} has rows about every {length}. If a row sums up the period that starts "
+        f"at its {stamps.name}, the model sees the future and the score is too high: store the "
+        f"start of the next period in {stamps.name}, and run init again."
+    )
+
+
+def _without_strays(times: Ints) -> Ints:
+    """The sorted, distinct times, except those with far fewer rows than is usual."""
+    if not len(times):
+        return times
+    distinct, counts = np.unique(times, return_counts=True)
+    return np.asarray(distinct[counts > _RARE * np.median(np.repeat(counts, counts))])
