@@ -75,6 +75,7 @@ def test_days_in_seconds_only_fit_seconds(days: int) -> None:
         (LATE / (2**0.5 * f.days(7)), "x / days(7)", LATE / f.days(7) / 2**0.5),
         (LATE / f.days(1) / 86_400, "two divisions", LATE / 3_600 / 24),
         (LATE * f.days(1), "divide by days(1)", LATE / f.seconds(86_400.0)),
+        (LATE / f.days(1) * 1e6, "/ 86_400 * 1e6", LATE / 86_400 * 1e6),
         (MICROS - col("n"), "* 1 to", MICROS - col("n") * 1),
         (col("w_ms") * f.seconds(1), "own unit", col("w_ms") * f.milliseconds(1)),
         (

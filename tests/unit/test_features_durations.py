@@ -216,6 +216,7 @@ RIGHT_WITH_A_WARNING = [
     lambda week, second: abs(ref("count") / IDLE * week).fill_null(0) / 1e6,
     lambda week, second: IDLE / 3600 / week * 3.6e9,
     lambda week, second: IDLE / second * 1e6,
+    lambda week, second: IDLE / week * 1e6,
     lambda week, second: IDLE < 250_000.0,
     lambda week, second: IDLE.fill_null(31_536_000_000) < 31_536_000_000,
 ]
@@ -237,7 +238,6 @@ RIGHT_WITH_A_WARNING = [
         lambda week, second: f.count().where(col("n") < week / 1000),
         lambda week, second: f.count().where(col("n") < week // 1000),
         lambda week, second: IDLE * second / week,
-        lambda week, second: IDLE / week * 1e6,
         lambda week, second: (ref("last").cast(int) + week).cast(datetime),
         lambda week, second: ref("count") * week,
         lambda week, second: ref("count") / (IDLE * 1e6) * week,

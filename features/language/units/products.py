@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND, is_multiple
 from tondo.features.errors import DefinitionError
-from tondo.features.language.expressions import Call, DurationLit, Expr, Lit
+from tondo.features.language.expressions import Call, DurationLit, Expr, Lit, walk
 from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import (
     CONSTANT,
@@ -28,6 +28,10 @@ _FACTOR_HINT = (
     "Leave out the factor, and the units are converted for you. If it has another purpose, apply "
     "it to one operand, as in col('bytes') / 1e6 / elapsed * hours(1)."
 )
+_MANUAL_CONVERSION = (
+    "has a factor that seems to convert between seconds and microseconds, so its durations are "
+    f"taken as microseconds. {_FACTOR_HINT} Or divide by plain seconds: elapsed / 86_400 * 1e6."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +44,8 @@ class Products:
     def convert(self, call: Call) -> Term:
         """A product or quotient, whose factors are taken together so that order does not matter."""
         if self._is_converted_by_hand(call):
+            if any(isinstance(node, DurationLit) for node in walk(call)):
+                self.findings.warn(_MANUAL_CONVERSION)
             return Term(call, COUNT)
         factors = list(_factors(call, 1))
         terms = [self.convert_factor(expr) for expr, _ in factors]
@@ -143,10 +149,7 @@ class Products:
                 "to convert between seconds and microseconds",
                 _FACTOR_HINT,
             )
-        self.findings.warn(
-            "has a factor that seems to convert between seconds and microseconds, so its "
-            f"durations are taken as microseconds. {_FACTOR_HINT}"
-        )
+        self.findings.warn(_MANUAL_CONVERSION)
         return ratio.unconverted
 
     def _add_constant_factors(self, call: Call, timed: Quantity) -> None:
