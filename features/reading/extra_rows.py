@@ -22,6 +22,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.errors import BadInput
 from tondo.features.reading.numbers import CURRENCIES, PLACEHOLDERS, UNIT_NAMES
 from tondo.features.reading.subtotals import subtotal_rows
 
@@ -116,6 +117,11 @@ def extra_rows(
     extra: dict[int, ExtraRow] = {}
     for row in sheet.candidates():
         cells = sheet.cells(row)
+        if sheet.is_reordered_header(cells):
+            raise BadInput(
+                f"row {first_row + row} repeats the header in another order: {', '.join(cells)}",
+                "Save the rows from there on as a second file; columns are then matched by name.",
+            )
         if any(cells) and (verdict := sheet.judge(row, cells)):
             kind, is_certain = verdict
             text = next(filter(None, cells))
@@ -196,6 +202,12 @@ class _Sheet:
             return UNITS, True
         return self._as_totals(row, cells) or self._as_note(row, cells)
 
+    def is_reordered_header(self, cells: Sequence[str]) -> bool:
+        """Whether a row has the header's names in another order, as data with numbers cannot."""
+        is_reordered = [*cells] != [*self._names] and sorted(cells) == sorted(self._names)
+        has_words = is_reordered and not any(map(_NUMBER.fullmatch, cells))
+        return has_words and any(shape.is_typed for shape in self._shapes)
+
     def leave_out(self, row: int, kind: str) -> None:
         """Excludes a row from the sums of later ones, and starts a new group for subtotals."""
         self._left_out += np.nan_to_num([self._number(cell) for cell in self.cells(row)])
@@ -239,7 +251,13 @@ class _Sheet:
     def _headers(self) -> Mask:
         # The first cell of a header can have a byte-order mark, where files were concatenated.
         place = max((place for place, name in enumerate(self._names) if name), default=0)
-        return _mask(pc.equal(self._columns[place], self._names[place].encode()))
+        names = pa.array([name.encode() for name in self._names], pa.binary())
+        in_any_order = _mask(pc.is_in(self._columns[place], names))
+        if not in_any_order.any():
+            return in_any_order
+        for column in self._columns:
+            in_any_order = in_any_order & _mask(pc.is_in(column, names))
+        return in_any_order | _mask(pc.equal(self._columns[place], self._names[place].encode()))
 
     @cached_property
     def _shapes(self) -> list[_Shape]:

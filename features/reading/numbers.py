@@ -39,6 +39,7 @@ _AMOUNT = r"\d[\d.,' ]*[.,]\d+"
 _NEGATIVE = rf"^(?:\(({_AMOUNT})\)|({_AMOUNT})-)$"
 """Negative amounts in accounts. Without a separator, (1) may be a footnote and 65- a range."""
 _FIRST_ROWS = 100
+_FEWEST_THOUSANDS = 10
 _NOT_A_NUMBER = pa.array(["NaN", "nan", "NAN"])
 _SPECIAL = r"[+-]?(?:inf|infinity|nan)"
 _GAP = "[ '\u2019\u00a0\u202f]"
@@ -131,6 +132,12 @@ def floats(column: Column, texts: pa.Array) -> pa.Array:
         numbers = _numbers(column, texts, "float", pa.float64())
     elif column.decimal == UNCLEAR:
         _check(column, texts, pc.invert(_matches(texts, _TWO_READINGS)), "float")
+    if column.decimal != "," and not column.format.decimal:
+        column.remarks.add(
+            f"column {column.name!r} may need --decimal , for thousands: numbers like 1.250 were "
+            "read as fractions",
+            _count_possible_thousands(texts),
+        )
     infinite = pc.fill_null(pc.is_inf(numbers), False)
     if pc.any(infinite).as_py():  # such as the id 4758E59000
         bad = pc.index(pc.and_(infinite, _matches(texts, r"\d")), True).as_py()
@@ -138,6 +145,15 @@ def floats(column: Column, texts: pa.Array) -> pa.Array:
             hint = "Declare the column as str if these are ids."
             raise column.bad_value(bad, texts[bad].as_py(), "is too large for a float", hint)
     return numbers
+
+
+def _count_possible_thousands(texts: pa.Array) -> int:
+    """How many numbers have a point, if many do and each could separate thousands; else 0."""
+    for part in (texts[:_FIRST_ROWS], texts):  # the first rows usually rule it out
+        dotted = pc.utf8_trim_whitespace(part.filter(pc.match_substring(part, ".")))
+        if _matches(dotted, _TWO_READINGS).false_count:
+            return 0
+    return len(dotted) if len(dotted) >= _FEWEST_THOUSANDS else 0
 
 
 def ints(column: Column, texts: pa.Array) -> pa.Array:

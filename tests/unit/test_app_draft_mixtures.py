@@ -123,3 +123,30 @@ def test_a_time_that_the_labels_lack_is_refused(tmp_path: Path, time: str) -> No
     rows.to_csv(tmp_path / "orders.csv")
     with pytest.raises(BadInput, match="Join that column to the file of outcomes"):
         draft_project(tmp_path / "p", "p", [tmp_path], "y", format=Format(), time=time)
+
+
+@pytest.mark.parametrize("unit", ["", " €"])
+def test_points_that_may_separate_thousands_get_a_remark(tmp_path: Path, unit: str) -> None:
+    """Also if another column has decimal points, which gets none."""
+    rows = events()
+    rows["rent"] = [f"{500 + n:,}{unit}".replace(",", ".") for n in range(len(rows))]
+    lines = [line for line in output(tmp_path, flats=rows).splitlines() if "--decimal ," in line]
+    assert ["'rent'" in line for line in lines] == [True]
+
+
+@pytest.mark.parametrize("clock", ["%I:%M", "%H:%M", "%I:%M %p"])
+def test_a_twelve_hour_clock_without_am_and_pm_gets_a_check(tmp_path: Path, clock: str) -> None:
+    """Half of its times would be twelve hours off."""
+    rows = events()
+    rows = rows.assign(time=rows.date.dt.strftime(clock), date=rows.date.dt.date)
+    assert ("24-hour clock" in output(tmp_path, orders=rows)) == (clock == "%I:%M")
+
+
+@pytest.mark.parametrize("order", [["date", "y", "price"], ["date", "price", "y"]])
+def test_a_second_header_in_another_order_is_refused(tmp_path: Path, order: list[str]) -> None:
+    """All later rows would be read into the wrong columns."""
+    rows = events()
+    parts = rows[:300][["price", "date", "y"]], rows[300:][order]
+    (tmp_path / "t.csv").write_text("".join(part.to_csv(index=False) for part in parts))
+    with pytest.raises(BadInput, match="repeats the header in another order"):
+        output(tmp_path)

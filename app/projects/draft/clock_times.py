@@ -68,6 +68,11 @@ def _has_only_dates(table: Table, name: str) -> bool:
     return bool(pc.all(pc.equal(local, pc.floor_temporal(local, unit="day"))).as_py())
 
 
+def _may_lack_am_and_pm(clock: Column) -> bool:
+    texts, twelve_hours = clock.values.cast(pa.string()), r"^\s*(0?[1-9]|1[0-2]):[\d:.]+\s*$"
+    return not pc.match_substring_regex(texts, twelve_hours).false_count
+
+
 def _combine(table: Table, date: str, clock: str) -> Column:
     rows = pa.table({name: table.columns[name].values for name in (date, clock)})
     times = add_time_of_day(rows, date, clock, table.format.zone or "UTC")[date]
@@ -77,6 +82,11 @@ def _combine(table: Table, date: str, clock: str) -> Column:
 def _with_times(table: Table, times: Column, clock: str, *notes: str) -> Table:
     if missing := table.columns[times.name].known - times.known:
         notes += (f"{missing:,} rows of {table.name} have no valid {clock}, and are not used.",)
+    if _may_lack_am_and_pm(table.columns[clock]):
+        notes += (
+            f"Check: {clock} has only the hours 1 to 12, but is read on a 24-hour clock. If some "
+            "rows are from the afternoon, write their times like 2:30 PM.",
+        )
     columns = {name: column for name, column in table.columns.items() if name != clock}
     return replace(
         table,
