@@ -51,6 +51,7 @@ from tondo.training.retrieval import items_of, judged
 from tondo.training.stepping import Caching, Elsewhere, StepDone, Stepper
 from tondo.training.steps import RunContext
 from tondo.training.target_remarks import weak_target_remarks
+from tondo.training.tensor_layout import layout_remarks
 from tondo.training.trainers.port import FittedModel, Trainer
 
 
@@ -276,6 +277,8 @@ def _gated(
     useless = constant.why_held(model.gates)
     remarks = [f"The champion was compared on {comparison.note}."] if comparison.note else []
     remarks += comparison.remarks
+    if inputs.champion and not (package.has_own_code or inputs.champion.has_own_code):
+        remarks += layout_remarks(inputs.champion.manifest.columns, package.manifest.columns)
     if dataset.answer.kind == "values" and not useless:
         names, means = dataset.answer.names, dataset.train.label.mean(axis=0)
         remarks += weak_target_remarks(names, dataset.test.label, scores, "a constant", means)

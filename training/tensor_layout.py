@@ -1,0 +1,21 @@
+"""Warns if a new version gives another meaning to the single input tensor of /v2 requests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from tondo.training.package.columns import MatrixColumn
+
+
+def layout_remarks(old: Sequence[MatrixColumn], new: Sequence[MatrixColumn]) -> Iterator[str]:
+    """A remark if a tensor for the ``old`` columns would be accepted, but misread."""
+    if len(old) == len(new) and not all(map(_is_compatible, old, new)):
+        yield (
+            "Its columns or category codes differ from the champion's. This only matters to /v2 "
+            "clients that send a single tensor: they must read the model's metadata again."
+        )
+
+
+def _is_compatible(old: MatrixColumn, new: MatrixColumn) -> bool:
+    codes = zip(old.categories or (), new.categories or (), strict=False)
+    return old.expr.names() == new.expr.names() and all(a == b for a, b in codes)
