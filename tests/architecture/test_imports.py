@@ -56,6 +56,7 @@ ONLY_HERE_MAY = {
     "training/trainers/estimators/": {
         *("cloudpickle", "joblib", "onnx", "onnxmltools", "skl2onnx", "sklearn", "skops", "yaml"),
     },
+    "training/trainers/estimators/spellings": {"pandas"},
     "training/package/own_code/": {"joblib", "mlflow", "pandas", "psutil"},
     "training/trainers/xgboost": {"xgboost"},
     **{f"training/trainers/{name}": {"safetensors", "torch"} for name in NETWORKS},
