@@ -110,7 +110,7 @@ def test_constant_counts_are_the_reason(draft: Drafter, random: Random) -> None:
     traits = {
         "member_id": np.repeat(np.arange(90), 3),
         "attribute": ["age", "income", "kids"] * 90,
-        "value": random.random(270),
+        "weight": random.random(270),
     }
     tables = {"loans": loans(random, member_id=random.integers(0, 90, ROWS)), "traits": traits}
     assert "attribute, because each of its values occurs equally often" in draft(tables).said
