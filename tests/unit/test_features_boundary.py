@@ -87,8 +87,11 @@ def test_a_store_raises_errors_of_both_classes(tmp_path: Path) -> None:
     assert isinstance(missing, FileNotFoundError)
     assert isinstance(missing, TondoError)
     assert missing.filename == str(tmp_path / "none")
-    unexpected = _raised(store.plan, 5)
-    assert isinstance(unexpected, TypeError)
+    wrong_type = _raised(store.plan, 5)
+    assert isinstance(wrong_type, TypeError)
+    assert isinstance(wrong_type, TondoError)
+    unexpected = _raised(store.describe, 5)
+    assert isinstance(unexpected, AttributeError)
     assert isinstance(unexpected, Unexpected)
 
 

@@ -156,6 +156,10 @@ def length_text(length: Length | None) -> str | None:
     return f"{exact // MILLISECOND}ms"
 
 
+class WrongType(BadInput, TypeError):
+    """An argument has the wrong type. Programs that catch TypeError keep working."""
+
+
 def project_paths(arguments: Iterable[object]) -> list[Path]:
     """The paths of projects or files, each given as an argument of its own or in a list."""
     paths = []
@@ -165,5 +169,5 @@ def project_paths(arguments: Iterable[object]) -> list[Path]:
         elif isinstance(argument, str | PathLike):
             paths.append(Path(argument))
         else:
-            raise BadInput(f"{argument!r:.60} is not a path", "Pass the project's directory.")
+            raise WrongType(f"{argument!r:.60} is not a path", "Pass the project's directory.")
     return paths
