@@ -76,7 +76,7 @@ def _unused_loops(file: Path, node: ast.DictComp) -> Iterator[str]:
 
 
 def _overwriting_loop(file: Path, loop: ast.For) -> Iterator[str]:
-    """The same for a ``for`` statement that only assigns to entries of dicts."""
+    """Warns about a ``for`` loop that assigns different values to the same dict key."""
     varying = _names(loop.target)
     for statement in _loop_body(loop):
         if isinstance(statement, ast.For):

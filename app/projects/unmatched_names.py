@@ -170,12 +170,12 @@ class _Names:
 
     def _foreign_metrics(self, rule: Resource) -> Iterator[str]:
         """The standard metrics in a condition that belong to none of the rule's kinds of model."""
-        given = rule.spec["given"]
-        families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{given}"))
-        own = sorted({metric for family in families for metric in _metrics_of(family)})
-        for name in sorted(metrics_in(rule.spec["only_if"]) & {*_METRICS}) if own else ():
-            if name not in own:
-                yield f"{given} is measured by {', '.join(own)}, not by {name}."
+        pattern = rule.spec["given"]
+        families = (r for r in self.resources if fnmatchcase(r.address, f"ModelFamily/{pattern}"))
+        measured = sorted({metric for family in families for metric in _metrics_of(family)})
+        for name in sorted(metrics_in(rule.spec["only_if"]) & {*_METRICS}) if measured else ():
+            if name not in measured:
+                yield f"{pattern} is measured by {', '.join(measured)}, not by {name}."
 
     def _in_condition(self, condition: str) -> Iterator[str]:
         values = {"family": self.families, "framework": _FRAMEWORKS}

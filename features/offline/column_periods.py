@@ -43,7 +43,7 @@ def column_period_remarks(
 
 
 def load_period_remarks(read: Reader, time: str, stored: NullCounts) -> Iterator[str]:
-    """The same for the rows of a load; ``stored`` counts the nulls of the table with them."""
+    """Reports periods of a load in which a column is empty. ``stored`` includes the load."""
     names = [name for name in +stored.nulls if name != time]
     if not names:
         return

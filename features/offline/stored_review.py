@@ -63,7 +63,7 @@ def stored_remarks(
 
 
 def _external_remarks(read: Reader, source: Source, views: Sequence[FeatureView]) -> Iterator[str]:
-    """What a load would have said about the rows of an external table."""
+    """Checks an external table for late rows, altered keys and duplicates. Reads all rows."""
     yield from (f"{source.table}: {text}" for text in late_remarks(read, source))
     yield from key_remarks(read, source, views, source.table)
     if not source.id_columns and (copies := count_copies(read, source)):

@@ -30,7 +30,7 @@ def orders() -> pd.DataFrame:
 
 
 def output(folder: Path, ahead: int = 0, **tables: pd.DataFrame) -> str:
-    """What init prints for these tables and the files in the folder."""
+    """Runs init on these tables and the files in the folder, and returns its output."""
     for name, table in tables.items():
         table.to_csv(folder / f"{name}.csv", index=False)
     return "\n".join(draft_project(folder / "p", "p", [folder], "y", format=Format(), ahead=ahead))

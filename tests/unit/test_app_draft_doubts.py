@@ -68,7 +68,7 @@ def test_a_file_name_that_no_source_can_have_is_refused(tmp_path: Path) -> None:
 
 
 def test_rows_with_an_unread_id_are_kept(tmp_path: Path) -> None:
-    """The same time does not prove that they are copies."""
+    """Equal timestamps do not prove that rows are duplicates."""
     orders = pd.concat([_orders(), _orders()[::10]])
     orders["order_id"] = [b"\xff%d" % n for n in range(len(orders))]
     assert "init cannot read, and all of them count" in _init(tmp_path, orders=orders)

@@ -16,7 +16,7 @@ from tondo.features.reading.format import Format
 
 
 def output(folder: Path, days: int = 0, link: tuple[str, ...] = (), **tables: pd.DataFrame) -> str:
-    """What init prints for these tables."""
+    """Runs init on these tables, and returns its output."""
     for name, table in tables.items():
         table.to_csv(folder / f"{name}.csv", index=False)
     return "\n".join(
