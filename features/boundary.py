@@ -17,6 +17,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 
 from tondo.features.errors import TondoError
 from tondo.features.extras import install_hint
+from tondo.features.wrong_arguments import wrong_argument
 
 Arguments = ParamSpec("Arguments")
 Value = TypeVar("Value")
@@ -59,8 +60,11 @@ class Unexpected(WrappedError):
     """An exception that no part of the platform expected, which is probably a bug."""
 
 
-def wrapped(error: Exception) -> TondoError:
-    """The exception as a TondoError that keeps its class, its attributes and its traceback."""
+def wrapped(error: Exception, explanation: tuple[str, str] | None = None) -> TondoError:
+    """The exception as a TondoError that keeps its class, its attributes and its traceback.
+
+    The ``explanation`` is a message and a hint for an exception that would be unexpected otherwise.
+    """
     if isinstance(error, TondoError):
         return error
     kind: type[WrappedError] = WrappedError
@@ -77,6 +81,8 @@ def wrapped(error: Exception) -> TondoError:
         hint = "Check the unit of numbers that become times, and durations added to 9999-12-31."
     elif hint := install_hint(error):
         what = str(error).strip().splitlines()[-1]
+    elif explanation:
+        what, hint = explanation
     else:
         kind, what = Unexpected, f"unexpected error: {summary_of(error)}"
         hint = "This is probably a bug in Tondo. Please report it with the traceback."
@@ -138,7 +144,7 @@ def boundary(function: Callable[Arguments, Value]) -> Callable[Arguments, Value]
         except Exception as error:
             if _passes(error):
                 raise
-            raise wrapped(error) from error
+            raise wrapped(error, wrong_argument(function, arguments, named)) from error
         return cast(Value, _guarded_items(result)) if isinstance(result, Iterator) else result
 
     return guarded

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import os
 import pickle
 from collections.abc import Callable, Iterator
 from importlib import import_module
+from itertools import product
 from operator import getitem
 from pathlib import Path
 from typing import Any
@@ -90,9 +92,36 @@ def test_a_store_raises_errors_of_both_classes(tmp_path: Path) -> None:
     wrong_type = _raised(store.plan, 5)
     assert isinstance(wrong_type, TypeError)
     assert isinstance(wrong_type, TondoError)
-    unexpected = _raised(store.describe, 5)
-    assert isinstance(unexpected, AttributeError)
-    assert isinstance(unexpected, Unexpected)
+    explained = _raised(store.describe, 5)
+    assert isinstance(explained, AttributeError)
+    assert str(explained) == "describe(): ref cannot be 5 (int)\nHint: Pass a string."
+
+
+def test_a_wrong_type_is_never_called_a_bug(tmp_path, monkeypatch):
+    """Tries several wrong values for each named parameter of each method."""
+    monkeypatch.chdir(tmp_path)
+    store = tondo.open(tmp_path / "home")
+    failures, calls = [], 0
+    for method in (getattr(store, name) for name in dir(tondo.Store) if name[0] != "_"):
+        for arguments in _wrong_calls(inspect.signature(method)):
+            calls += 1
+            try:
+                method(*arguments.args, **arguments.kwargs)
+            except Unexpected as error:
+                failures.append(f"{method.__name__} {arguments}: {error.what}")
+            except TondoError:
+                continue
+    assert calls > 500
+    assert not failures, "\n".join(failures)
+
+
+def _wrong_calls(signature):
+    named = [p for p in signature.parameters.values() if "VAR" not in p.kind.name]
+    required = {
+        p.name: {} if "Mapping" in p.annotation else "a" for p in named if p.default is p.empty
+    }
+    for parameter, value in product(named, (1.5, None, [5], {1: 2}, object())):
+        yield inspect.BoundArguments(signature, {**required, parameter.name: value})
 
 
 @pytest.mark.parametrize("kind", [tondo.Store, JobStore])

@@ -1,0 +1,73 @@
+"""Finds the argument whose type made a call fail.
+
+Types are only checked after a failure, so anything that behaves like the right type still works.
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+import reprlib
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import date, timedelta
+from numbers import Integral, Real
+from os import PathLike
+from types import NoneType
+from typing import Any
+
+# Annotations are read as text, because some of their names are only imported for type checking.
+_TYPES: Mapping[str, tuple[Any, str]] = {
+    "Iterable": (Iterable, "a list"),
+    "Length": ((str, Integral, timedelta), "a duration such as '7d'"),
+    "Mapping": (Mapping, "a dict"),
+    "Moment": ((str, Integral, date), "a time such as '2026-01-31'"),
+    "None": (NoneType, "None"),
+    "Path": (PathLike, "a Path"),
+    "Span": ((str, Sequence), "a period such as '2026-01-01/2026-02-01'"),
+    "bool": (bool, "True or False"),
+    "datetime": (date, "a datetime"),
+    "float": (Real, "a number"),
+    "int": (Integral, "an integer"),
+    "str": (str, "a string"),
+}
+
+
+def wrong_argument(
+    function: Callable[..., Any], positional: Sequence[Any], named: Mapping[str, Any]
+) -> tuple[str, str] | None:
+    """A message and a hint for the first argument that does not match its annotation."""
+    try:
+        signature = inspect.signature(function)
+        arguments = signature.bind(*positional, **named).arguments
+    except (TypeError, ValueError):
+        return None
+    for name, argument in arguments.items():
+        parameter = signature.parameters[name]
+        for label, value in _values(parameter, argument):
+            if expected := _expected(value, str(parameter.annotation)):
+                shown = f"{reprlib.repr(value)} ({type(value).__name__})"
+                return f"{function.__name__}(): {label} cannot be {shown}", f"Pass {expected}."
+    return None
+
+
+def _values(parameter: inspect.Parameter, argument: Any) -> list[tuple[str, Any]]:
+    if parameter.kind is parameter.VAR_KEYWORD:
+        return list(argument.items())
+    values = argument if parameter.kind is parameter.VAR_POSITIONAL else [argument]
+    return [(parameter.name, value) for value in values]
+
+
+def _expected(value: Any, annotation: str) -> str:
+    """What the annotation asks for; "" if the value matches, or the annotation is unknown."""
+    names = re.sub(r"\[.*\]", "", annotation).split(" | ")
+    if not all(name in _TYPES for name in names):
+        return ""
+    if not isinstance(value, tuple(_TYPES[name][0] for name in names)):
+        return " or ".join(_TYPES[name][1] for name in names)
+    is_collection = isinstance(value, bytes | dict | list | set | tuple)
+    if is_collection and not all(isinstance(item, str) for item in value):
+        if "Iterable[str]" in annotation:
+            return "a list of strings"
+        if "Mapping[str" in annotation:
+            return "a dict with strings as keys"
+    return ""
