@@ -10,6 +10,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tondo.features.errors import BadInput, Unavailable
+from tondo.serving.inference.layout import Codes, column_order, in_model_layout
 from tondo.serving.inference.request import InferRequest
 from tondo.serving.inputs.degradation import NONE, Degradation
 from tondo.serving.inputs.fields import near_names
@@ -21,10 +22,6 @@ from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, PROBABILI
 from tondo.training.package.columns import ReadTexts, code_of
 
 INPUT = "features"
-
-
-Codes = Mapping[str, Mapping[str, int]]
-"""The code of each text that a column can be."""
 
 
 def matrix_of(
@@ -115,20 +112,7 @@ def _checked(whole: Tensor, columns: tuple[str, ...], codes: Codes) -> NDArray[n
         )
     if whole.datatype == TEXT:
         raise BadInput(f"input {INPUT!r} has texts ({TEXT})", "Send one tensor for each column.")
-    numbers = values.astype(np.float64)
-    for name, known in codes.items():
-        _check_codes(name, numbers[:, columns.index(name)], len(known))
-    return narrowed(numbers)
-
-
-def _check_codes(name: str, values: NDArray[np.float64], count: int) -> None:
-    """Raises BadInput for a number that is no code, which a model would take for another text."""
-    known = np.isnan(values) | ((values >= 0) & (values < count) & (values == np.floor(values)))
-    if not known.all():
-        raise BadInput(
-            f"{values[~known][0]:g} is not a code of the column {name!r}",
-            f"Send an index into its categories (0 to {count - 1}), or NaN for any other text.",
-        )
+    return narrowed(in_model_layout(values, whole.parameters, columns, codes))
 
 
 def _joined(tensors: list[Tensor], codes: Codes) -> NDArray[np.float32]:
@@ -235,7 +219,8 @@ def _check_conversions(tensors: Mapping[str, Tensor], model: LoadedModel) -> Non
         if name in tensors and len(tensors) == len(model.columns):
             values = tensors[name].values
         else:
-            values = tensors[INPUT].values[:, model.columns.index(name)]
+            order = column_order(tensors[INPUT].parameters, model.columns)
+            values = tensors[INPUT].values[:, order[model.columns.index(name)]]
         conversion.check(name, values.tolist())
 
 

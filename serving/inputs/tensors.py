@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import struct
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
@@ -40,6 +40,7 @@ class Tensor:
     name: str
     datatype: str
     values: NDArray[Any]
+    parameters: Mapping[str, object] = field(default_factory=dict)
 
 
 class RawBytes:
@@ -81,16 +82,18 @@ def read_tensor(tensor: object, raw: RawBytes) -> Tensor:
             near_names(str(datatype), [*DATATYPES, TEXT]),
         )
     shape = _shape(name, tensor.get("shape"))
-    parameters = tensor.get("parameters") or {}
-    size = parameters.get("binary_data_size") if isinstance(parameters, dict) else None
+    parameters = tensor["parameters"] if isinstance(tensor.get("parameters"), dict) else {}
+    size = parameters.get("binary_data_size")
     if datatype == TEXT:
         texts = tensor.get("data") if size is None else _unpacked(name, shape[0], size, raw)
         return Tensor(name, datatype, _from_texts(name, shape, texts))
     if size is not None:
-        return Tensor(name, datatype, _from_bytes(name, DATATYPES[datatype], shape, size, raw))
+        return Tensor(
+            name, datatype, _from_bytes(name, DATATYPES[datatype], shape, size, raw), parameters
+        )
     if "data" not in tensor:
         raise BadInput(f"input {name!r} has no data", "Send data, or binary_data_size and bytes.")
-    return Tensor(name, datatype, _from_json(name, datatype, shape, tensor["data"]))
+    return Tensor(name, datatype, _from_json(name, datatype, shape, tensor["data"]), parameters)
 
 
 def text_array(texts: Sequence[object]) -> NDArray[np.object_]:

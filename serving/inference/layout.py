@@ -1,0 +1,77 @@
+"""Converts a single input tensor from the layout that a client states to that of the model.
+
+The order of columns and the codes of categories can change with every version. A client that
+sends the ``columns`` and ``categories`` that it read from the metadata is not affected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tondo.features.errors import BadInput
+from tondo.training.package.columns import code_of
+
+Codes = Mapping[str, Mapping[str, int]]
+"""The code of each category, by column."""
+_HINT = "Copy the input's parameters from the model's metadata."
+
+
+def in_model_layout(
+    values: NDArray[np.generic],
+    parameters: Mapping[str, object],
+    columns: Sequence[str],
+    codes: Codes,
+) -> NDArray[np.float64]:
+    """The values with the model's column order and codes. Raises BadInput if they do not fit."""
+    numbers = values.astype(np.float64)
+    if "columns" in parameters:
+        numbers = numbers[:, column_order(parameters, columns)]
+    stated = parameters.get("categories")
+    if stated is not None and not (isinstance(stated, dict) and stated.keys() == codes.keys()):
+        names = ", ".join(codes) or "none"
+        raise BadInput(f"categories must name the model's categorical columns ({names})", _HINT)
+    for name, known in codes.items():
+        column = numbers[:, columns.index(name)]
+        if isinstance(stated, dict):
+            _recode(name, column, _names(stated[name], f"categories.{name}"), known)
+        else:
+            _check_codes(name, column, len(known))
+    return numbers
+
+
+def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> list[int]:
+    """Where the tensor has each column of the model. Raises BadInput if it has other columns."""
+    stated = _names(parameters.get("columns", list(columns)), "columns")
+    if sorted(stated) != sorted(columns):
+        what = f"the input has the columns {', '.join(stated)}"
+        raise BadInput(f"{what}, but the model reads {', '.join(columns)}", _HINT)
+    return [stated.index(name) for name in columns]
+
+
+def _names(value: object, parameter: str) -> list[str]:
+    if not isinstance(value, list) or not all(isinstance(name, str) for name in value):
+        raise BadInput(f"the parameter {parameter} is not a list of strings", _HINT)
+    return value
+
+
+def _recode(
+    name: str, column: NDArray[np.float64], stated: Sequence[str], known: Mapping[str, int]
+) -> None:
+    """Replaces the client's codes in place, as if it had sent the categories as text."""
+    _check_codes(name, column, len(stated))
+    own_codes = np.array(list(map(code_of(known), stated)), np.float64)  # None becomes NaN
+    is_present = ~np.isnan(column)
+    column[is_present] = own_codes[column[is_present].astype(np.intp)]
+
+
+def _check_codes(name: str, values: NDArray[np.float64], count: int) -> None:
+    """Raises BadInput for a number that is no code, which a model would take for another text."""
+    known = np.isnan(values) | ((values >= 0) & (values < count) & (values == np.floor(values)))
+    if not known.all():
+        raise BadInput(
+            f"{values[~known][0]:g} is not a code of the column {name!r}",
+            f"Send an index into its categories (0 to {count - 1}), or NaN for any other text.",
+        )
