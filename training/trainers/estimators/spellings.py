@@ -18,6 +18,7 @@ import pandas as pd
 import pyarrow as pa
 
 from tondo.features.dtypes import DType
+from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col, Expr, when
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, computed
@@ -83,7 +84,7 @@ def spelling_remarks(
     """Warns about the inputs that an estimator does not respond to as they are passed.
 
     ``served`` are the dataset's inputs with their gaps filled. The ``encoded`` ones are skipped,
-    because their categories have been read.
+    because their categories have been read. Raises BadInput if it responds to another spelling.
     """
     family, table = FamilyRows(dataset.plan, dataset.train.table), dataset.validate.table
     sample = table.take(np.arange(0, len(table), 1 + len(table) // _ROWS))
@@ -106,9 +107,10 @@ def spelling_remarks(
             elif not known:
                 ignored.append(name)
     if fixes:
-        yield (
-            f"its answers are probably wrong: it ignores values of {listed(fixes)} as the family "
-            f"has them, but responds to another spelling. {_hint(dataset.inputs, fixes)}"
+        raise BadInput(
+            f"the model ignores values of {listed(fixes)} as the family has them, but responds to "
+            "another spelling",
+            _hint(dataset.inputs, fixes),
         )
     if ignored:
         yield (
