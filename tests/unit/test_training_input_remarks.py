@@ -109,7 +109,8 @@ def stand_in(module: str, name: str, **attributes: Any) -> Any:
 
 def statsmodels_result(data: str, names: list[str], **attributes: Any) -> Any:
     """A stand-in for the result of ``OLS.fit``."""
-    model = SimpleNamespace(data=stand_in("statsmodels", data), exog_names=names, **attributes)
+    rows = stand_in("statsmodels", data, frame=attributes.pop("frame", None))
+    model = SimpleNamespace(data=rows, exog_names=names, **attributes)
     return stand_in("statsmodels.regression", "RegressionResultsWrapper", model=model)
 
 
@@ -119,6 +120,15 @@ def statsmodels_result(data: str, names: list[str], **attributes: Any) -> Any:
         (stand_in("catboost.core", "CatBoost", feature_names_=["price", "items"]), FIELDS[::-1]),
         (statsmodels_result("PandasData", ["price", "items"]), FIELDS[::-1]),
         (statsmodels_result("PandasData", ["Intercept", "price"], formula="y ~ price"), ["price"]),
+        (
+            statsmodels_result(
+                "PandasData",
+                ["C(items)[T.2]", "np.log(Q('price'))"],
+                formula="y ~ C(items) + np.log(Q('price'))",
+                frame=pd.DataFrame(columns=["y", "price", "log", "C", "items", "zone"]),
+            ),
+            FIELDS[::-1],
+        ),
         (statsmodels_result("ModelData", ["x1", "x2"]), FIELDS),
     ],
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -11,6 +12,9 @@ import numpy as np
 Names = Sequence[str | None]
 _LIBRARIES = ("lightgbm", "sklearn", "xgboost")
 _WRAPPED = ("best_estimator_", "regressor_", "estimator_")
+
+_FORMULA_COLUMN = re.compile(r"""Q\(["'](.+?)["']\)|`(.+?)`|(?<![."'])\b(\w+)\b(?!\s*\()""")
+"""A quoted name, or a word that is not a function, an attribute or a string."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -57,10 +61,13 @@ def _statsmodels_names(model: Any) -> list[str]:
     """It makes up names for an array, and adds the intercept of a formula by itself."""
     if type(getattr(model, "data", None)).__name__ != "PandasData":
         return []
-    is_formula = getattr(model, "formula", None) is not None
-    return [
-        str(name) for name in model.exog_names or () if not (is_formula and name == "Intercept")
-    ]
+    formula, frame = getattr(model, "formula", None), getattr(model.data, "frame", None)
+    if isinstance(formula, str) and frame is not None:
+        # Its own names are those of terms, such as C(city)[T.Oslo], and it computes these itself.
+        found = _FORMULA_COLUMN.findall(formula.partition("~")[2])
+        read = {name for spellings in found for name in spellings}
+        return [str(name) for name in frame if name in read]
+    return [str(name) for name in model.exog_names or () if not (formula and name == "Intercept")]
 
 
 def used_names(estimator: Any, names: Sequence[str]) -> list[str]:
