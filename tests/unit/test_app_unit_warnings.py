@@ -127,6 +127,13 @@ def test_an_unclear_unit_is_reported_without_a_schema() -> None:
     assert "'n' whose unit is not clear" in warning
 
 
+def test_a_number_of_days_next_to_a_duration_is_called_wrong():
+    """Its unit is known, and both spellings in the hint are accepted."""
+    (warning,) = unit_warnings([], resources(view(x=IDLE / f.days(1) < f.days(7))))
+    assert "already divided by its unit" in warning
+    assert not unit_warnings([], resources(view(x=IDLE / f.days(1) < 7, y=f.days(7) > IDLE)))
+
+
 def test_a_duration_as_a_default_is_reported() -> None:
     """Unless the feature is in microseconds."""
     defaults = {"v:late": f.seconds(5), "v:n": f.days(1), "v:wait": f.days(1), "v:count": 5_000_000}

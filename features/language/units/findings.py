@@ -45,6 +45,12 @@ class Findings:
 
     def warn_of_unclear_unit(self, terms: Sequence[Term]) -> None:
         """Records that a duration is used as a plain number of microseconds."""
+        if any(term.kind is Kind.RATIO for term in terms):
+            self.warn(
+                "combines a duration with a length of time that was already divided by its unit, "
+                "so its values are wrong. Write age < days(7), or age / days(1) < 7."
+            )
+            return
         self.warn(
             f"combines a duration with {_other_operand(terms)} whose unit is not clear. Its values "
             f"are wrong unless that is in microseconds. {_unit_hint(terms)}"
