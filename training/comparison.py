@@ -11,6 +11,7 @@ import pyarrow as pa
 from tondo.features.errors import BadInput, TondoError, Unavailable
 from tondo.features.fingerprint import covers
 from tondo.features.naming import did_you_mean
+from tondo.features.number_text import score_text
 from tondo.features.plan import ServicePlan
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
@@ -167,11 +168,12 @@ def decline_remark(primary: str, now: Numbers, recorded: Numbers) -> str:
     for metric in ("auc", primary):
         value, before = now.get(metric), recorded.get(metric)
         if value is not None and _has_collapsed(metric, value, before):
-            own = "worse than chance" if before is None else f"but {before:.4f} on its own"
+            own = "worse than chance" if before is None else f"but {score_text(before)} on its own"
             return (
-                f"The champion's {metric} is {value:.4f} on these test rows, {own}. The label or "
-                "the data may have changed since it was trained. If the label has, beating the "
-                "champion proves little, and callers will get predictions with a new meaning."
+                f"The champion's {metric} is {score_text(value)} on these test rows, {own}. The "
+                "label or the data may have changed since it was trained. If the label has, "
+                "beating the champion proves little, and callers will get predictions with a new "
+                "meaning."
             )
     return ""
 

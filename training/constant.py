@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
+from tondo.features.number_text import score_text
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
 from tondo.training.metrics import Outcomes, levels
@@ -83,7 +84,9 @@ def check_against_constant(
     bound = theirs.metric(metric) or 0.0
     rival = "random guessing" if isinstance(theirs, _Guessing) else "a constant prediction"
     if lead(ours, theirs) <= _ROUNDING * abs(bound):
-        return ConstantCheck(f"{metric} {value:.4f} is no better than the {bound:.4f} of {rival}")
+        return ConstantCheck(
+            f"{metric} {score_text(value)} is no better than the {score_text(bound)} of {rival}"
+        )
     if len(test) > 1 and answer.kind != "retrieval" and (test == test[0]).all():
         return ConstantCheck("it makes the same constant prediction for every test row")
     groups = groups_of(model, dataset.test.table)
@@ -99,8 +102,8 @@ def check_against_constant(
     ):
         return ConstantCheck()
     return ConstantCheck(
-        doubt=f"{metric} {value:.4f} is so close to the {bound:.4f} of {rival} that "
-        "the difference may be chance"
+        doubt=f"{metric} {score_text(value)} is so close to the {score_text(bound)} of {rival} "
+        "that the difference may be chance"
     )
 
 

@@ -6,6 +6,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
+from tondo.features.number_text import score_text
 from tondo.training.canvas import Gates
 from tondo.training.metrics import RISING
 
@@ -79,33 +80,35 @@ def decide(
         return Hold(f"the champion could not be compared: {not_compared}")
     if champion is None or theirs is None:
         return Promote(
-            f"{primary} {value:.4f} passes every gate; there is no champion to compare with"
+            f"{primary} {score_text(value)} passes every gate; there is no champion to compare with"
         )
     candidate = compared or candidate
     value = candidate.get(primary) or 0.0
     loss = theirs - value if primary in RISING else value - theirs
-    worse = f"{primary} {value:.4f} is worse than the champion's {theirs:.4f} on {rows}"
+    worse = (
+        f"{primary} {score_text(value)} is worse than the champion's {score_text(theirs)} on {rows}"
+    )
     is_worse = _worse(value, theirs - gates.max_loss * (1 if primary in RISING else -1), primary)
     chance = margin(primary) if is_worse else 0.0
     if is_worse and not loss <= gates.max_loss + chance:
-        by_chance = f", plus {chance:.4f} for chance" if chance else ""
-        return Hold(f"{worse} by more than {gates.max_loss:.4f}{by_chance}")
+        by_chance = f", plus {score_text(chance)} for chance" if chance else ""
+        return Hold(f"{worse} by more than {score_text(gates.max_loss)}{by_chance}")
     if primary != _LOG_LOSS and (why := _worse_log_loss(candidate, champion, gates, rows, margin)):
         return Hold(why)
     if math.isfinite(most_lost) and loss > most_lost * abs(theirs):
         return Hold(f"{worse} by more than the {most_lost:.0%} that this platform allows any model")
-    why = f"{primary} {value:.4f} against the champion's {theirs:.4f} on {rows}"
+    why = f"{primary} {score_text(value)} against the champion's {score_text(theirs)} on {rows}"
     return Promote(f"{why}; the difference may be chance" if chance else why)
 
 
 def _missed_bounds(candidate: Numbers, value: float, gates: Gates, primary: str) -> Iterator[str]:
     """Each absolute gate that the candidate fails."""
     if gates.min_primary is not None and _worse(value, gates.min_primary, primary):
-        yield f"{primary} {value:.4f} misses the gate of {gates.min_primary:.4f}"
+        yield f"{primary} {score_text(value)} misses the gate of {score_text(gates.min_primary)}"
     bound, error = gates.max_calibration_error, candidate.get("calibration_error")
     if bound is not None and (error is None or not error <= bound):
-        shown = "could not be measured" if error is None else f"is {error:.4f}"
-        yield f"calibration error {shown}, the gate is {bound:.4f}"
+        shown = "could not be measured" if error is None else f"is {score_text(error)}"
+        yield f"calibration error {shown}, the gate is {score_text(bound)}"
 
 
 def _worse_log_loss(
@@ -120,8 +123,8 @@ def _worse_log_loss(
     if ours <= allowed or ours <= theirs + margin(_LOG_LOSS):
         return ""
     return (
-        f"its probabilities are worse than the champion's: {_LOG_LOSS} {ours:.4f} against "
-        f"{theirs:.4f} on {rows}, and the gate allows {share:.0%} more"
+        f"its probabilities are worse than the champion's: {_LOG_LOSS} {score_text(ours)} against "
+        f"{score_text(theirs)} on {rows}, and the gate allows {share:.0%} more"
     )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tondo.features.number_text import score_text
 from tondo.training.gallery import ModelVersion
 
 
@@ -18,7 +19,7 @@ def replacement_warning(version: ModelVersion, replaced: ModelVersion) -> str:
     if replaced.version in version.lineage.parents or version.version in replaced.lineage.parents:
         return ""
     ours, theirs = (
-        "no score" if each.primary is None else f"{each.primary_metric} {each.primary:.4f}"
+        "no score" if each.primary is None else f"{each.primary_metric} {score_text(each.primary)}"
         for each in (version, replaced)
     )
     return (

@@ -44,6 +44,7 @@ from tondo.app.platform.job_files import write_error, write_progress, write_resu
 from tondo.app.platform.submitters import current_job
 from tondo.app.store.expired_rows import expired_join_remarks
 from tondo.app.store.online import not_online
+from tondo.features.number_text import score_text
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.column_history import missing_spine_history
 from tondo.features.offline.column_periods import column_period_remarks
@@ -97,7 +98,7 @@ class ProgressText:
         self._rows = progress.rows or self._rows
         if not self._first:
             self._first, self._since = progress.done, self._clock()
-        details = [f"{name} {value:.4f}" for name, value in progress.numbers.items()]
+        details = [f"{name} {score_text(value)}" for name, value in progress.numbers.items()]
         seconds = self._clock() - self._since
         if self._rows and progress.done > self._first > 0 and seconds > 0:
             rate = self._rows * (progress.done - self._first) / seconds

@@ -17,6 +17,7 @@ from tondo.app.surface.load_remarks import left_out_remarks, rejection_remarks
 from tondo.app.surface.python_api import Store
 from tondo.app.surface.remote import Remote
 from tondo.features.naming import short_name
+from tondo.features.number_text import score_text
 
 Data = dict[str, Any]
 _STEADY_SECONDS = 120.0
@@ -127,7 +128,7 @@ def _champion(
     transcript.read({}, champion.get("trainingRemarks", ()))
     name, metric = f"{family}:{champion['version']}", champion["primaryMetric"]
     if (value := champion["primary"]) is not None:
-        transcript.say(f"# {name}: {metric} {value:.4f} on the test rows")
+        transcript.say(f"# {name}: {metric} {score_text(value)} on the test rows")
     if changed := [table for table in champion.get("changedTables", ()) if table in tables]:
         remark = (
             f"{name} was trained before the latest load into {', '.join(changed)}. To learn from "

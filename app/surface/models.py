@@ -30,6 +30,7 @@ from tondo.app.surface.session import here, pairs
 from tondo.app.surface.shared_options import reads_files
 from tondo.app.surface.training import left_out_text, train_text
 from tondo.app.times import read_moment, written
+from tondo.features.number_text import score_text
 
 app = typer.Typer(help="Manage model versions and their aliases.", no_args_is_help=True)
 
@@ -216,7 +217,7 @@ def _interval(row: Mapping[str, Any]) -> str:
 
 def _difference_text(measured: Mapping[str, Any]) -> str:
     """Whether two versions can be told apart, in a sentence."""
-    values = f"{measured['first']:.4f} and {measured['second']:.4f}"
+    values = f"{score_text(measured['first'])} and {score_text(measured['second'])}"
     verdict = "may be chance" if measured["mayBeChance"] else "is more than chance"
     rows = f"{measured['metric']} on the same {measured['rows']:,} rows"
     return f"{rows}: {values}. The difference {verdict}."

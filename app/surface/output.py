@@ -12,6 +12,8 @@ from typing import Annotated, Any
 import orjson
 import typer
 
+from tondo.features.number_text import score_text
+
 _MOST_DRAWN = 1_000
 """Longer tables are printed as plain lines, since rich takes seconds to measure them."""
 _CONTROLS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
@@ -159,7 +161,7 @@ def cell(value: Any) -> str:
     if value is None:
         return "-"
     if isinstance(value, float):
-        return f"{value:.4f}"
+        return score_text(value)
     if isinstance(value, bool):
         return "yes" if value else "no"
     if isinstance(value, list | tuple | set | frozenset):

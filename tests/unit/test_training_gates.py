@@ -21,6 +21,7 @@ from tests.learnable_flights import (
     flights_plan,
 )
 from tests.trained import trained, tried_here
+from tondo.features import col
 from tondo.features.errors import DamagedData, DefinitionError
 from tondo.features.offline.training_set import TrainingSet
 from tondo.features.testing import ManualClock
@@ -366,3 +367,23 @@ def test_another_seed_is_no_reason_to_hold_a_version(tmp_path: Path) -> None:
     seed = next(n for n, each in enumerate(results, 1) if "may be chance" in each.decision.why)
     strict = family.challenge(replace(model, seed=seed, gates=Gates()), champion, learned)
     assert isinstance(strict.decision, Hold)
+
+
+def test_tiny_scores_keep_their_digits():
+    """With four decimals, both would be 0.0000."""
+    decision = decide({"rmse": 3e-5}, {"rmse": 1.25e-5}, Gates(max_loss=0), "rmse")
+    assert "rmse 3e-05 is worse than the champion's 1.25e-05" in decision.why
+
+
+@pytest.mark.thorough
+def test_a_run_reports_biased_probabilities_and_a_new_tensor_layout(tmp_path):
+    """The challenger has class weights, and the champion's columns in another order."""
+    family = Family(tmp_path)
+    columns = {"delay": col("carrier_delay__mean_3h"), "distance": col("leg__distance")}
+    champion, learned = family.champion(flights_model(columns=columns))
+    reordered = dict(reversed(columns.items()))
+    weighted = flights_model(columns=reordered, parameters={"scale_pos_weight": 30, "eta": 0.5})
+    remarks = " ".join(family.challenge(weighted, champion, learned).remarks)
+    for text in ("Its probabilities average", "/v2 clients"):
+        assert text in remarks
+        assert text not in " ".join(champion.remarks)

@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import FeatureError, TondoError
+from tondo.features.number_text import score_text
 from tondo.training.dataset import read_rows
 from tondo.training.errors import TrainingError
 from tondo.training.metrics import MEASURES, RISING, Outcomes
@@ -57,7 +58,8 @@ def run_trial(task: Task, trial: Trial, report: Callable[[Trial], None]) -> Tria
     def watch(progress: Progress) -> None:
         if watched in progress.numbers:
             seen.append((progress.done, best([progress.numbers[watched], *(v for _, v in seen)])))
-            reason = f"{watched} {seen[-1][1]:.4f} after {progress.done} rounds was too far behind"
+            score = score_text(seen[-1][1])
+            reason = f"{watched} {score} after {progress.done} rounds was too far behind"
             report(ended(rounds=progress.done, reason=reason))
 
     try:
