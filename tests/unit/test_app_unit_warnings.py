@@ -134,6 +134,14 @@ def test_a_number_of_days_next_to_a_duration_is_called_wrong():
     assert not unit_warnings([], resources(view(x=IDLE / f.days(1) < 7, y=f.days(7) > IDLE)))
 
 
+@pytest.mark.parametrize("length_days", [30.44, 30.436875, 91.31, 365.2425])
+@pytest.mark.parametrize("first", [1, 60, 3_600, 86_400])
+def test_a_number_of_average_months_is_not_compared_with_a_duration(length_days, first):
+    """In whichever steps the seconds were divided."""
+    with pytest.raises(f.DefinitionError, match="in another unit"):
+        view(x=IDLE / first / (length_days * 86_400 / first) < f.days(90))
+
+
 def test_a_duration_as_a_default_is_reported() -> None:
     """Unless the feature is in microseconds."""
     defaults = {"v:late": f.seconds(5), "v:n": f.days(1), "v:wait": f.days(1), "v:count": 5_000_000}

@@ -7,7 +7,15 @@ from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
 from tondo.features.dtypes import DType
-from tondo.features.durations import HOUR, MILLISECOND, MINUTE, SECOND, is_duration, is_multiple
+from tondo.features.durations import (
+    DAY,
+    HOUR,
+    MILLISECOND,
+    MINUTE,
+    SECOND,
+    is_duration,
+    is_multiple,
+)
 
 PLAUSIBLE_TIMES = (6 * 10**14, 42 * 10**14)
 """About the years 1989 to 2103, in µs since 1970."""
@@ -98,7 +106,10 @@ def rescale(length: Quantity, divisor: float) -> Quantity:
         if math.isclose(unit, known):
             return replace(length, unit=known)
     is_nanoseconds = math.isclose(unit, 1e-3) and not length.is_duration
-    return replace(length, unit=unit) if is_multiple(unit, HOUR) or is_nanoseconds else length
+    # An average month or year is not a whole number of hours.
+    is_calendar = 28 * DAY <= unit <= 366 * DAY
+    is_unit = is_multiple(unit, HOUR) or is_calendar or is_nanoseconds
+    return replace(length, unit=unit) if is_unit else length
 
 
 def _rescale_power(quantity: Quantity, divisor: float) -> Quantity:
