@@ -6,36 +6,27 @@ A project's Python code runs in the client or in its own job. Servers get only d
 from __future__ import annotations
 
 import builtins
-import hashlib
-import importlib.util
-import inspect
-import re
 import sys
-import traceback
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import FrozenInstanceError, dataclass, replace
+from dataclasses import dataclass, replace
 from functools import partial
-from importlib.machinery import SourceFileLoader
-from operator import attrgetter
 from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.control.resources import Resource, make, of_definition, read_yaml
 from tondo.app.control.unit_warnings import bare_number_warnings
-from tondo.app.errors import BadInput, DefinitionError, NotFound, TondoError
+from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.projects import dropped, model_checks, unapplied
+from tondo.app.projects.execution import located, run_file
 from tondo.app.projects.field_warnings import field_warnings
 from tondo.app.projects.lost_units import lost_unit_warnings
 from tondo.app.projects.model_names import model_name_warnings
 from tondo.app.projects.source_lines import YAML, placed_at, places_of
 from tondo.app.projects.stale_modules import stale_module_warnings
 from tondo.app.projects.unapplied import BIND_DEFINITION, FAMILY, MOVE_MODEL, Unapplied
-from tondo.features.creations import Creation, recording
+from tondo.features.creations import Creation
 from tondo.features.definitions import Entity, FeatureService, FeatureView, RequestView, Source
-from tondo.features.extras import install_hint
-from tondo.features.frozen import FrozenMap
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.project_folders import (
@@ -50,7 +41,6 @@ if TYPE_CHECKING:
 
 MODEL_FILE = "model.py"
 _KINDS = (Entity, FeatureService, FeatureView, RequestView, Source)
-_CALL = re.compile(r"([\w.]+)\(\) (?:got|missing|takes) ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -137,12 +127,12 @@ def load_library(path: Path, earlier: Sequence[FeatureView] = ()) -> Library:
     file = _find(path, DEFINITIONS_FILE) if path.is_dir() else path
     if file is None or not file.exists():
         raise NotFound(f"{path} has no {DEFINITIONS_FILE}", "Pass a project directory.")
-    return _library(file.resolve(), _run(file.resolve()), earlier)
+    return _library(file.resolve(), run_file(file.resolve()), earlier)
 
 
 def load_model(path: Path) -> CanvasModel:
     """The ``MODEL`` of a model's Python file."""
-    return _model_in(_run(path.resolve()), path)
+    return _model_in(run_file(path.resolve()), path)
 
 
 def _model_in(module: ModuleType, path: Path) -> CanvasModel:
@@ -180,10 +170,10 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
     modules: dict[Path, ModuleType] = {}
     creations: list[Creation] = []
     if main := _find(directory, DEFINITIONS_FILE):
-        modules[main] = _run(main, creations)
+        modules[main] = run_file(main, creations)
         resources += _definitions(main, modules[main], earlier)
     for file in model_files(directory):
-        modules[file] = _run(file, creations)
+        modules[file] = run_file(file, creations)
         resources.append(_family(file, modules[file]))
     if not resources:
         raise NotFound(
@@ -209,7 +199,7 @@ def _load_directory(directory: Path, earlier: Sequence[FeatureView]) -> Loaded:
 
 def _load_python(file: Path, earlier: Sequence[FeatureView]) -> Loaded:
     creations: list[Creation] = []
-    module = _run(file, creations)
+    module = run_file(file, creations)
     if file.name.lower() == DEFINITIONS_FILE:
         creations = [each for each in creations if dropped.is_in_project(each, file.parent)]
     else:
@@ -376,7 +366,7 @@ def _family(file: Path, module: ModuleType) -> Resource:
     from tondo.training.parameters import check_parameters
 
     model = _model_in(module, file)
-    with _located(file):
+    with located(file):
         check_parameters(model)
     spec = {"service": model.service, "metric": model.metric, "owner": model.owner}
     if model.answers_several:
@@ -397,129 +387,3 @@ def unique(resources: Iterable[Resource]) -> list[Resource]:
                 "Rename one of them.",
             )
     return list(seen.values())
-
-
-def _run(file: Path, creations: list[Creation] | None = None) -> ModuleType:
-    """Executes a file as a module with a unique name, so that projects do not conflict.
-
-    The definitions that it creates are added to ``creations``.
-    """
-    name = f"_tondo_project_{hashlib.sha256(str(file).encode()).hexdigest()[:12]}"
-    loader = SourceFileLoader(name, str(file))  # Python's default requires the suffix .py
-    spec = importlib.util.spec_from_file_location(name, file, loader=loader)
-    if spec is None or spec.loader is None or not file.exists():
-        raise NotFound(f"there is no file {file}")
-    module = importlib.util.module_from_spec(spec)
-    with _importable(import_folders(file)), _located(file), recording(creations):
-        sys.modules[name] = module
-        spec.loader.exec_module(module)
-    return module
-
-
-@contextmanager
-def _importable(folders: Sequence[Path]) -> Iterator[None]:
-    """Puts folders first in the import path while a file is loaded, as Python does for scripts.
-
-    Modules with the same names that were loaded from elsewhere are restored afterwards.
-    """
-    places = [str(folder) for folder in dict.fromkeys(folders)]
-    paths = (path for folder in folders for path in folder.iterdir())
-    modules = {path.stem for path in paths if path.suffix == ".py" or any(path.glob("*.py"))}
-    names = modules - sys.stdlib_module_names
-    replaced = {n: sys.modules.pop(n) for n in list(sys.modules) if n.partition(".")[0] in names}
-    before, writes = set(sys.modules), sys.dont_write_bytecode
-    sys.path[:0] = places
-    sys.dont_write_bytecode = True
-    try:
-        yield
-    finally:
-        sys.dont_write_bytecode = writes
-        for place in places:
-            sys.path.remove(place)
-        for name in set(sys.modules) - before:
-            if name.partition(".")[0] in names:
-                del sys.modules[name]
-        sys.modules.update(replaced)
-
-
-@contextmanager
-def _located(file: Path) -> Iterator[None]:
-    """Turns any error of the project's code into a DefinitionError with file and line."""
-    try:
-        yield
-    except SyntaxError as error:
-        line = (error.text or "").strip()
-        where = f"{error.filename}:{error.lineno}" if error.lineno else str(file)
-        raise DefinitionError(f"{where}: {error.msg}", line) from error
-    except TondoError as error:
-        where = _place(error, file)
-        raise DefinitionError(f"{where}: {error.what}", error.hint) from error
-    except (Exception, SystemExit) as error:
-        where = _place(error, file)
-        what = f"{where}: {type(error).__name__}: {error}"
-        raise DefinitionError(what, _fix_hint(error)) from error
-
-
-def _fix_hint(error: BaseException) -> str:
-    if isinstance(error, SystemExit):
-        return 'Move that call into a block under: if __name__ == "__main__":'
-    if isinstance(error, TypeError) and "integer-arrays with Timestamp" in str(error):
-        return "pandas does not know Tondo's durations. Use timedelta(days=30) with a Timestamp."
-    if isinstance(error, FrozenInstanceError) or FrozenMap.__name__ in str(error):
-        return "Definitions are immutable. Pass the final values when you create one."
-    if isinstance(error, AttributeError) and error.name and error.obj is not None:
-        known = (name for name in dir(error.obj) if not name.startswith("_"))
-        return did_you_mean(error.name, known, "names")
-    hint = _call_hint(error) if isinstance(error, TypeError) else install_hint(error)
-    return hint or "Fix this line of the project."
-
-
-def _call_hint(error: TypeError) -> str:
-    """Lists the arguments of the called function, or returns "" if it is not one of Tondo's."""
-    call = _CALL.match(str(error))
-    if call is None:
-        return ""
-    name = call[1].removesuffix(".__init__")
-    function = _function(name)
-    if function is None or _is_shadowed(error, name, function):
-        return ""
-    parameters = inspect.signature(function).parameters.values()
-    named = [p for p in parameters if p.name != "self" and p.kind is not p.VAR_POSITIONAL]
-    needed = ", ".join(p.name for p in named if p.default is p.empty)
-    optional = ", ".join(p.name for p in named if p.default is not p.empty)
-    parts = [needed, optional and f"optionally {optional}"]
-    return f"{name}() takes {'; '.join(filter(None, parts))}."
-
-
-def _function(name: str) -> Any:
-    """The public function or class of that name, if Tondo has one."""
-    from tondo import features, training
-
-    for module in (features, training):
-        try:
-            return attrgetter(name)(module)
-        except AttributeError:
-            continue
-    return None
-
-
-def _is_shadowed(error: TypeError, name: str, function: Any) -> bool:
-    """Whether the name belongs to a function of the project where the call is."""
-    trace = error.__traceback__
-    while trace is not None and trace.tb_next is not None:
-        trace = trace.tb_next
-    known = {} if trace is None else trace.tb_frame.f_globals
-    return known.get(name, function) is not function
-
-
-def _place(error: BaseException, file: Path) -> str:
-    """The file and line of the innermost call in the project."""
-    calls = reversed(traceback.extract_tb(error.__traceback__))
-    project = import_folders(file)[1]
-    inside = (
-        call
-        for call in calls
-        if (path := Path(call.filename)).is_relative_to(project)
-        and "site-packages" not in path.relative_to(project).parts
-    )
-    return next((f"{call.filename}:{call.lineno}" for call in inside), str(file))

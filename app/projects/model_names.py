@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING
 from tondo.app.control.definitions import library_of
 from tondo.app.control.resources import Resource
 from tondo.app.errors import TondoError
+from tondo.features.facts import ARRIVED
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ServicePlan, resolve
 from tondo.features.sources import Source
 
 if TYPE_CHECKING:
-    from tondo.training.canvas import CanvasModel
+    from tondo.training.canvas import CanvasModel, Spine
 
 
 def model_name_warnings(
@@ -30,9 +31,8 @@ def model_name_warnings(
         library = library_of(resources)
         for model in models:
             watching = [each for each in monitors if each.spec["family"] == model.family]
-            if watching or model.without or model.segments:
-                with suppress(TondoError):
-                    yield from _warnings(model, watching, library)
+            with suppress(TondoError):
+                yield from _warnings(model, watching, library)
 
 
 def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library) -> Iterator[str]:
@@ -41,6 +41,7 @@ def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library
     yield from _unmatched(f"{address}: without", model.without, [*(model.columns or outputs)])
     spine = _spine_columns(model, library, plan)
     if spine:
+        yield from _spine_warnings(address, model.spine, spine)
         yield from _unmatched(f"{address}: segments", model.segments, [*spine, *outputs])
     for monitor in monitors:
         patterns = [name.partition("[")[0] for name in monitor.spec["columns"]]
@@ -48,6 +49,19 @@ def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library
         yield from _unmatched(f"{monitor.address}: columns", patterns, watchable)
         if spine and (segment := monitor.spec["segment"]):
             yield from _unmatched(f"{monitor.address}: segment", [segment], [*spine, *outputs])
+
+
+def _spine_warnings(address: str, spine: Spine, columns: Sequence[str]) -> Iterator[str]:
+    fields = {
+        "label": [name for label in spine.labels().values() for name in label.names()],
+        "where": () if spine.where is None else spine.where.names(),
+        "time": [spine.time],
+        "group": [spine.group],
+        "served": [spine.served],
+    }
+    for field, names in fields.items():
+        unknown = [name for name in names if name not in ("", ARRIVED, *columns)]
+        yield from _unmatched(f"{address}: {field}", unknown, columns)
 
 
 def _spine_columns(model: CanvasModel, library: Library, plan: ServicePlan) -> list[str]:

@@ -33,7 +33,7 @@ def _last_place(file: Path, is_it: Callable[[ast.AST], bool]) -> str:
     """Of two definitions with one name, the later is the duplicate."""
     try:
         tree = ast.parse(file.read_text(encoding="utf-8"))
-    except (OSError, SyntaxError, UnicodeDecodeError):
+    except (OSError, RecursionError, SyntaxError, UnicodeDecodeError):
         return str(file)
     nodes = (node for node in ast.walk(tree) if isinstance(node, ast.stmt | ast.expr))
     lines = [node.lineno for node in nodes if is_it(node)]

@@ -6,11 +6,14 @@ Files are only parsed, never run: a project's folder may have scripts that do an
 from __future__ import annotations
 
 import ast
+import codecs
 import os
 import re
+import sys
 import warnings
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from itertools import islice
 from pathlib import Path
 
 from tondo.app.control.resources import DEFINITIONS
@@ -27,6 +30,8 @@ MOVE_MODEL = "Give each model its own file models/NAME/model.py, and call it MOD
 BIND_DEFINITION = "Assign it to a variable of its own, or put it in a flat list or dict."
 _OTHER_VERSION = "Another file defines it differently. Keep only one of the two."
 _KINDS = {**{kind: kind for kind in DEFINITIONS}, "CanvasModel": FAMILY}
+_CONSTRUCTOR = re.compile(rf"^[^#\n]*\b({'|'.join(_KINDS)})\(", re.MULTILINE)
+_INVALID = "The file is not valid Python. Run it to see why."
 _PACKAGES = ("tondo", "features", "training", "definitions")
 _SKIPPED_FOLDERS = ("__pycache__", "node_modules", "site-packages", "tests", "mlruns")
 _RESOURCE = re.compile(r"""apiVersion["']?\s*:\s*["']?tondo/""")
@@ -40,6 +45,8 @@ _NEVER_RESOURCES = (
 _LARGEST = 2_000_000
 """Larger files are data, and are not searched."""
 _MOST = 10
+_MOST_LINKED = 1_000
+"""How many files are searched behind a link, which may lead to a whole data lake."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +91,8 @@ def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unappl
     for file, tree in trees.items():
         is_main = file in executed and file.parent == directory
         how = BIND_DEFINITION if is_main else _import(file, directory)
+        if not tree.body and (found := _CONSTRUCTOR.search(_text(file))):
+            yield Unapplied(file, 0, _KINDS[found[1]], "", _INVALID)
         for call, kind, name in _definitions(tree, factories):
             if (kind, name) in names and ast.dump(call) not in calls:
                 # Without a name, it is reported although its address is applied.
@@ -147,17 +156,26 @@ def _import(file: Path, directory: Path) -> str:
     move = f"Only {DEFINITIONS_FILE} in the project's folder is read: move the code there"
     if not parts or parts[0] == "definitions" or not all(part.isidentifier() for part in parts):
         return f"{move}."
+    if parts[0] in sys.stdlib_module_names:
+        return f"{move}. It cannot be imported, because Python has a module {parts[0]} too."
     # A star import also works if the file imports definitions.py in turn.
     return f"{move}, or end it with: from {'.'.join(parts)} import *"
 
 
-def _files(directory: Path) -> Iterator[Path]:
+def _files(directory: Path, *, follows_links: bool = True) -> Iterator[Path]:
     """The files that belong to the project: not tests, environments or other projects."""
     for parent, folders, names in os.walk(directory):
         folders[:] = sorted(name for name in folders if _is_searched(Path(parent, name)))
         for name in sorted(names):
             if not (name.startswith(".") or _is_test(Path(parent, name))):
                 yield Path(parent, name)
+        for folder in (Path(parent, name) for name in folders if follows_links):
+            if folder.is_symlink() and not _overlap(folder.resolve(), directory):
+                yield from islice(_files(folder, follows_links=False), _MOST_LINKED)
+
+
+def _overlap(folder: Path, other: Path) -> bool:
+    return folder.is_relative_to(other) or other.is_relative_to(folder)
 
 
 def _is_test(file: Path) -> bool:
@@ -178,7 +196,9 @@ def _text(file: Path) -> str:
     try:
         if not file.is_file() or file.stat().st_size > _LARGEST:
             return ""
-        return file.read_text(encoding="utf-8-sig", errors="replace")
+        content = file.read_bytes()
+        is_wide = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # from PowerShell
+        return content.decode("utf-16" if is_wide else "utf-8-sig", errors="replace")
     except OSError:
         return ""
 
@@ -263,13 +283,15 @@ def _definitions(
 
 def _calls(node: ast.AST) -> Iterator[ast.Call]:
     """The calls outside of functions and of the block that only scripts run."""
-    for child in ast.iter_child_nodes(node):
+    waiting = [node]  # generated code can be too deep for recursion
+    while waiting:
+        child = waiting.pop()
         is_script = isinstance(child, ast.If) and "__name__" in ast.unparse(child.test)
         if is_script or isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda):
             continue
         if isinstance(child, ast.Call):
             yield child
-        yield from _calls(child)
+        waiting += reversed(list(ast.iter_child_nodes(child)))
 
 
 def _callee(call: ast.Call) -> str:

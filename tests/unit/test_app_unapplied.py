@@ -56,6 +56,8 @@ def resource(kind: str, spec: str) -> str:
         ("models/a/b/model.py", MODEL.format("MODEL"), "ModelFamily/shop.other"),
         ("models/fraud/model.py", MODEL.format("SECOND"), "ModelFamily/shop.other"),
         ("models/fraud/model.py", "B = [flights_model(family='shop.b')]", "ModelFamily/shop.b"),
+        ("notebook.py", f"%matplotlib inline\n{SECOND}", "not valid Python"),
+        ("calendar.py", SECOND, "Python has a module calendar"),
         ("definitions.py.txt", SECOND, "FeatureView/extra"),
         ("monitor.yaml.txt", MONITOR, "Monitor/extra"),
         ("monitor.ymal", MONITOR, "Monitor/extra"),
@@ -249,3 +251,45 @@ def test_the_fields_of_the_project_itself_are_checked(
     add(tmp_path, "project.yaml", resource("Project", f"\n  retention: {value}"))
     (warning,) = load_paths([tmp_path])[2]
     assert hint in warning
+
+
+def test_linked_folders_and_utf_16_are_searched(shop, tmp_path_factory):
+    """A link back to the project adds nothing, and neither does very deep code."""
+    shared = tmp_path_factory.mktemp("shared")
+    add(shared, "monitor.yaml", MONITOR)
+    (shop / "ops").symlink_to(shared)
+    (shop / "loop").symlink_to(shop)
+    (shop / "wide.py").write_text(SECOND, encoding="utf-16")
+    add(shop, "generated.py", "import tondo\nx = " + "+".join("a" * 1_500))
+    view, monitor = load_paths([shop])[2]
+    assert "wide.py:3: FeatureView/extra" in view
+    assert "ops/monitor.yaml:2: Monitor/extra" in monitor
+
+
+@pytest.mark.parametrize("statement", ["from more import *", "from more import extra"])
+def test_a_file_that_imports_the_definitions_shares_their_variables(shop, statement):
+    """As with ``import definitions`` in Python."""
+    add(shop, "more.py", f"{SECOND}NAMES.append('b')")
+    services = "services = [FeatureService(name, [extra]) for name in NAMES]"
+    add(shop, "definitions.py", f"NAMES = ['a']\n{statement}\n{services}")
+    resources, _, warnings = load_paths([shop])
+    assert {"FeatureService/a", "FeatureService/b"} <= {each.address for each in resources}
+    assert not warnings
+
+
+def test_a_circular_import_in_the_first_line_still_works(shop):
+    """As with ``python definitions.py``."""
+    add(shop, "more.py", SECOND)
+    main = shop / "definitions.py"
+    main.write_text(f"from more import *\n{main.read_text()}")
+    assert "FeatureView/extra" in {each.address for each in load_paths([shop])[0]}
+
+
+@pytest.mark.parametrize("field", ["label", "time", "served"])
+def test_a_spine_column_that_its_source_lacks_is_named(shop, field):
+    """Otherwise only the next training would find it."""
+    arguments = {"label": "amount", field: "amont"}
+    model = MODEL.format("MODEL").replace('table="lake.t", label="y"', "payments, **arguments")
+    add(shop, "models/a/model.py", f"from definitions import *\n{arguments = }\n{model}")
+    (warning,) = load_paths([shop])[2]
+    assert f"{field} has 'amont', which matches no declared column" in warning

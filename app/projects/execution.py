@@ -1,0 +1,176 @@
+"""Runs the Python files of a project, and reports their errors with file and line."""
+
+from __future__ import annotations
+
+import hashlib
+import importlib.util
+import inspect
+import re
+import sys
+import traceback
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import FrozenInstanceError
+from importlib.machinery import SourceFileLoader
+from operator import attrgetter
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+from tondo.app.errors import DefinitionError, NotFound, TondoError
+from tondo.features.creations import Creation, recording
+from tondo.features.extras import install_hint
+from tondo.features.frozen import FrozenMap
+from tondo.features.naming import did_you_mean
+from tondo.features.project_folders import (
+    DEFINITIONS_FILE,
+    import_folders,
+)
+
+_CALL = re.compile(r"([\w.]+)\(\) (?:got|missing|takes) ")
+
+
+def run_file(file: Path, creations: list[Creation] | None = None) -> ModuleType:
+    """Executes a file as a module with a unique name, so that projects do not conflict.
+
+    The definitions that it creates are added to ``creations``.
+    """
+    if not file.exists():
+        raise NotFound(f"there is no file {file}")
+    is_main = file.name == DEFINITIONS_FILE and not (file.with_suffix("") / "__init__.py").exists()
+    with located(file):
+        try:
+            module, created = _execute(file, is_importable=is_main)
+        except (AttributeError, ImportError, NameError) as error:
+            if not is_main or _place(error, file).startswith(f"{file}:"):
+                raise
+            # An imported file may need names from further down in this one. That works in a
+            # script, which the import runs a second time, and earlier releases ran it as one.
+            module, created = _execute(file, is_importable=False)
+    if creations is not None:
+        creations += created
+    return module
+
+
+def _execute(file: Path, *, is_importable: bool) -> tuple[ModuleType, list[Creation]]:
+    """If the file ``is_importable``, the files that import it in turn get this very module."""
+    name = f"_tondo_project_{hashlib.sha256(str(file).encode()).hexdigest()[:12]}"
+    loader = SourceFileLoader(name, str(file))  # Python's default requires the suffix .py
+    spec = importlib.util.spec_from_file_location(name, file, loader=loader)
+    assert spec is not None
+    module, creations = importlib.util.module_from_spec(spec), list[Creation]()
+    with _importable(import_folders(file)), recording(creations):
+        sys.modules[name] = module
+        if is_importable:
+            sys.modules[file.stem] = module
+        loader.exec_module(module)
+    return module, creations
+
+
+@contextmanager
+def _importable(folders: Sequence[Path]) -> Iterator[None]:
+    """Puts folders first in the import path while a file is loaded, as Python does for scripts.
+
+    Modules with the same names that were loaded from elsewhere are restored afterwards.
+    """
+    places = [str(folder) for folder in dict.fromkeys(folders)]
+    paths = (path for folder in folders for path in folder.iterdir())
+    modules = {path.stem for path in paths if path.suffix == ".py" or any(path.glob("*.py"))}
+    names = modules - sys.stdlib_module_names
+    replaced = {n: sys.modules.pop(n) for n in list(sys.modules) if n.partition(".")[0] in names}
+    before, writes = set(sys.modules), sys.dont_write_bytecode
+    sys.path[:0] = places
+    sys.dont_write_bytecode = True
+    try:
+        yield
+    finally:
+        sys.dont_write_bytecode = writes
+        for place in places:
+            sys.path.remove(place)
+        for name in set(sys.modules) - before:
+            if name.partition(".")[0] in names:
+                del sys.modules[name]
+        sys.modules.update(replaced)
+
+
+@contextmanager
+def located(file: Path) -> Iterator[None]:
+    """Turns any error of the project's code into a DefinitionError with file and line."""
+    try:
+        yield
+    except SyntaxError as error:
+        line = (error.text or "").strip()
+        where = f"{error.filename}:{error.lineno}" if error.lineno else str(file)
+        raise DefinitionError(f"{where}: {error.msg}", line) from error
+    except TondoError as error:
+        where = _place(error, file)
+        raise DefinitionError(f"{where}: {error.what}", error.hint) from error
+    except (Exception, SystemExit) as error:
+        where = _place(error, file)
+        what = f"{where}: {type(error).__name__}: {error}"
+        raise DefinitionError(what, _fix_hint(error)) from error
+
+
+def _fix_hint(error: BaseException) -> str:
+    if isinstance(error, SystemExit):
+        return 'Move that call into a block under: if __name__ == "__main__":'
+    if isinstance(error, TypeError) and "integer-arrays with Timestamp" in str(error):
+        return "pandas does not know Tondo's durations. Use timedelta(days=30) with a Timestamp."
+    if isinstance(error, FrozenInstanceError) or FrozenMap.__name__ in str(error):
+        return "Definitions are immutable. Pass the final values when you create one."
+    if isinstance(error, AttributeError) and error.name and error.obj is not None:
+        known = (name for name in dir(error.obj) if not name.startswith("_"))
+        return did_you_mean(error.name, known, "names")
+    hint = _call_hint(error) if isinstance(error, TypeError) else install_hint(error)
+    return hint or "Fix this line of the project."
+
+
+def _call_hint(error: TypeError) -> str:
+    """Lists the arguments of the called function, or returns "" if it is not one of Tondo's."""
+    call = _CALL.match(str(error))
+    if call is None:
+        return ""
+    name = call[1].removesuffix(".__init__")
+    function = _function(name)
+    if function is None or _is_shadowed(error, name, function):
+        return ""
+    parameters = inspect.signature(function).parameters.values()
+    named = [p for p in parameters if p.name != "self" and p.kind is not p.VAR_POSITIONAL]
+    needed = ", ".join(p.name for p in named if p.default is p.empty)
+    optional = ", ".join(p.name for p in named if p.default is not p.empty)
+    parts = [needed, optional and f"optionally {optional}"]
+    return f"{name}() takes {'; '.join(filter(None, parts))}."
+
+
+def _function(name: str) -> Any:
+    """The public function or class of that name, if Tondo has one."""
+    from tondo import features, training
+
+    for module in (features, training):
+        try:
+            return attrgetter(name)(module)
+        except AttributeError:
+            continue
+    return None
+
+
+def _is_shadowed(error: TypeError, name: str, function: Any) -> bool:
+    """Whether the name belongs to a function of the project where the call is."""
+    trace = error.__traceback__
+    while trace is not None and trace.tb_next is not None:
+        trace = trace.tb_next
+    known = {} if trace is None else trace.tb_frame.f_globals
+    return known.get(name, function) is not function
+
+
+def _place(error: BaseException, file: Path) -> str:
+    """The file and line of the innermost call in the project."""
+    calls = reversed(traceback.extract_tb(error.__traceback__))
+    project = import_folders(file)[1]
+    inside = (
+        call
+        for call in calls
+        if (path := Path(call.filename)).is_relative_to(project)
+        and "site-packages" not in path.relative_to(project).parts
+    )
+    return next((f"{call.filename}:{call.lineno}" for call in inside), str(file))
