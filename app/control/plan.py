@@ -23,6 +23,7 @@ from tondo.app.control.policies import (
     check_rollouts,
     unstaged,
 )
+from tondo.app.control.replaced_sources import retention_warnings, successor_warnings
 from tondo.app.control.resources import Resource, Stored
 from tondo.app.control.trials import has_stopped
 from tondo.app.control.unit_warnings import UnitCheck
@@ -129,7 +130,10 @@ def plan(
         writes.append(Delete(resource.kind, resource.name, stored.version))
     visible = [r for r in after if r.kind == "Quota" or visibility.has_role(Role.VIEWER, r.project)]
     written = [write.resource for write in writes if isinstance(write, Put)]
+    filled = {table for table, size in (sizes or {}).items() if size.rows}
     warnings = (
+        *successor_warnings(former, after, filled),
+        *retention_warnings(former, after, filled),
         *consequences.warnings(new),
         *unstaged(after, new),
         *_unserved(after, new, hidden),

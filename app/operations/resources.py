@@ -17,6 +17,7 @@ from tondo.app.control.kinds import KINDS, kind_of
 from tondo.app.control.names import with_own_names
 from tondo.app.control.namespaces import GLOBAL_KINDS
 from tondo.app.control.reads import addresses_read, is_within
+from tondo.app.control.replaced_sources import retention_warnings
 from tondo.app.control.resources import DEFINITIONS, Resource, Stored, read_document
 from tondo.app.control.trials import has_stopped
 from tondo.app.control.visibility import Visibility, list_dependents
@@ -128,10 +129,18 @@ def delete(platform: Platform, who: Identity, kind: str, name: str) -> Data:
         resource = catalog.get(kind_of(kind), name).resource
     refuse_without(who, role_for(resource.kind), home_of(resource, families_in(platform)))
     _refuse_hidden_dependents(platform, who, resource)
+    warnings = _deletion_warnings(platform, resource) if resource.kind == "Source" else []
     with control(platform, _WHO) as commands:
         about = {"kind": resource.kind, "name": name, "actor": whoami()}
         commands.ask("delete", about)
-    return {"deleted": resource.address}
+    return {"deleted": resource.address, "warnings": warnings}
+
+
+def _deletion_warnings(platform: Platform, source: Resource) -> list[str]:
+    with platform.catalog() as catalog:
+        sources = catalog.resources("Source")
+    others = [each for each in sources if each.name != source.name]
+    return list(retention_warnings(sources, others, platform.tables()))
 
 
 @operation("POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER)

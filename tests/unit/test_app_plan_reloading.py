@@ -78,3 +78,39 @@ def test_a_plan_says_how_stored_rows_are_reinterpreted(
     assert added in notes({}, option)
     assert removed in notes(option, {})
     assert not notes(option, {}, rows=0)
+
+
+WINDOWED = DEFINITIONS.replace('f.col("x"))', 'f.col("x")).over(f.days(1))')
+
+
+def _loaded_project(tondo, folder, text):
+    file, rows = folder / "p" / "definitions.py", folder / "a.csv"
+    file.parent.mkdir()
+    file.write_text(text)
+    rows.write_text("id,k,at,x\n1,a,2025-03-01 10:00,1\n")
+    tondo("apply", file.parent, "--yes")
+    tondo("features", "ingest", "s", rows)
+    return file
+
+
+@pytest.mark.parametrize("view", ["v", "w"])
+def test_a_renamed_source_gets_the_same_notes(tondo, tmp_path, view):
+    """Also if its view is renamed with it."""
+    file = _loaded_project(tondo, tmp_path, WINDOWED.format(""))
+    renamed = file.read_text().replace('("s"', '("t"').replace('("v"', f'("{view}"')
+    file.write_text(renamed)
+    assert "takes the place" not in tondo("plan", file.parent).out
+    file.write_text(renamed.replace('event_id="id"', "keep=f.days(2)"))
+    text = tondo("plan", file.parent).out
+    assert "Source/t takes the place of s, and event_id= applies to stored rows too" in text
+    assert "deletes the rows of lake.s that are older than 2d" in text
+
+
+def test_deleting_the_source_that_keeps_a_table_is_pointed_out(tondo, tmp_path):
+    """By a plan, and by the command."""
+    short = WINDOWED.format('"keep": f.days(9000)')
+    archive = 'archive = f.Source("archive", table="lake.s", event_time="at", schema=s.schema)'
+    file = _loaded_project(tondo, tmp_path, short + archive)
+    file.write_text(short)
+    assert "older than 9000d" in tondo("plan", file.parent).out
+    assert "older than 9000d" in tondo("delete", "Source/archive", "--yes").err

@@ -62,7 +62,9 @@ class Resources(Calls):
 
     def delete(self, kind: str, name: str) -> None:
         """Removes a resource from the catalog. Raises NotFound if there is none."""
-        self._do(operations.resources.delete, kind=kind, name=name)
+        deleted = Result(self._do(operations.resources.delete, kind=kind, name=name))
+        for warning in deleted.get("warnings", ()) if has_notes.get() else ():
+            note(f"warning: {warning}")
 
     def tables(self) -> Listing:
         """The tables of the lake, with their sizes and snapshots."""

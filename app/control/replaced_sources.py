@@ -1,0 +1,73 @@
+"""Says what happens to a table's rows when its sources are renamed, added or deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from tondo.app.control.resources import Resource
+from tondo.app.control.source_changes import reinterpretations
+from tondo.features.definitions import FeatureView, Source
+from tondo.features.durations import FOREVER, duration
+
+
+def successor_warnings(
+    before: Sequence[Resource], after: Sequence[Resource], filled_tables: Collection[str]
+) -> Iterator[str]:
+    """Warnings for sources that take the place of another, and read its stored rows differently."""
+    old, new = _sources(before), _sources(after)
+    pairs = {
+        (gone, added)
+        for gone in old.keys() - new.keys()
+        for added in new.keys() - old.keys()
+        if old[gone].table == new[added].table
+    }
+    for first, second in sorted(pairs | {*_moves(before, after)}):
+        source, successor = old.get(first), new.get(second)
+        if source and successor and (source.at or source.table in filled_tables):
+            for note in reinterpretations(source, successor):
+                if "keep=" not in note:  # that depends on all sources of the table
+                    yield f"Source/{second} takes the place of {first}, and {note}."
+
+
+def retention_warnings(
+    before: Sequence[Resource], after: Sequence[Resource], filled_tables: Iterable[str]
+) -> Iterator[str]:
+    """Warnings for tables that lose old rows, although no source has shortened its ``keep``."""
+    old, new = _sources(before), _sources(after)
+    changed = [name for name in {*old, *new} if old.get(name) != new.get(name)]
+    tables = {sources[name].table for sources in (old, new) for name in changed if name in sources}
+    for name in old.keys() & new.keys():
+        is_shorter = (new[name].keep or FOREVER) < (old[name].keep or FOREVER)
+        if is_shorter and old[name].table == new[name].table:
+            tables.discard(new[name].table)  # the plan lists that as a consequence
+    for table in sorted(tables.intersection(filled_tables)):
+        if (kept := _retention(table, new.values())) < _retention(table, old.values()):
+            yield (
+                f"The next maintenance deletes the rows of {table} that are older than "
+                f"{duration(kept)}, the longest keep= among its sources after this change."
+            )
+
+
+def _sources(resources: Iterable[Resource]) -> dict[str, Source]:
+    definitions = {each.name: each.definition for each in resources if each.kind == "Source"}
+    return {name: each for name, each in definitions.items() if isinstance(each, Source)}
+
+
+def _moves(before: Sequence[Resource], after: Sequence[Resource]) -> Iterator[tuple[str, str]]:
+    """The old and the new source of each view that gets another."""
+    views = {each.address: each for each in before if each.kind == "FeatureView"}
+    for resource in after:
+        if views.get(resource.address, resource).spec != resource.spec:
+            old, new = views[resource.address].definition, resource.definition
+            assert isinstance(old, FeatureView)
+            assert isinstance(new, FeatureView)
+            if old.source.name != new.source.name:
+                yield old.source.name, new.source.name
+
+
+def _retention(table: str, sources: Iterable[Source]) -> int:
+    """How long a table keeps rows: forever without a source, or if they use different times."""
+    readers = [source for source in sources if source.table == table]
+    if len({source.event_time for source in readers}) != 1:
+        return FOREVER
+    return max(source.keep or FOREVER for source in readers)
