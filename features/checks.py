@@ -164,7 +164,12 @@ def check_kind(place: str, what: str, value: Any, kind: Any) -> None:
 
 def check_choice(place: str, name: str, value: str, choices: tuple[str, ...]) -> None:
     """Raises DefinitionError if the value is not one of the choices."""
-    if value not in choices:
+    if is_array_like(value) or value not in choices:
         raise DefinitionError(
             f"{place}: {name}={value!r} is not supported", f"Use {' or '.join(choices)}."
         )
+
+
+def is_array_like(value: Any) -> bool:
+    """Whether it is an array, a series or ``pd.NA``, none of which is simply true or false."""
+    return getattr(type(value), "__array_ufunc__", None) is not None

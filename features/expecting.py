@@ -50,7 +50,7 @@ class Expect(ByValue):
                 )
         set_fields(self, fresh=checked_duration("expect=", "fresh", self.fresh, least=1))
         check_kind("expect=", "most", self.most, float | int)
-        check_kind("expect=", "daily", self.daily or (0, 0), tuple)
+        check_kind("expect=", "daily", () if self.daily is None else self.daily, tuple)
         if not 0 <= self.most < 1:
             raise DefinitionError(
                 f"expect=: {self.most} is not a share", "Use 0 to 1, such as 0.01."

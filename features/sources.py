@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from tondo.features.checks import check_kind, check_texts, checked_duration, set_fields, strings
+from tondo.features.checks import (
+    check_kind,
+    check_texts,
+    checked_duration,
+    is_array_like,
+    set_fields,
+    strings,
+)
 from tondo.features.creations import record
 from tondo.features.dtypes import DType, dtype_of, is_list
 from tondo.features.durations import DAY, duration
@@ -145,11 +152,13 @@ class Source(ByValue):
         checked_name("source", self.name)
         for option in ("event_time", "available_at", "sequence", "before_image", "bucket_by"):
             value = getattr(self, option)
-            if isinstance(value, list | set | dict | Expr) or getattr(value, "ndim", 0) > 0:
+            if isinstance(value, list | set | dict | Expr) or is_array_like(value):
                 raise DefinitionError(
                     f"source {self.name!r}: {option}= takes the name of one column",
                     f"Write {option}='some_column'.",
                 )
+        if is_array_like(self.joins):
+            check_kind(f"source {self.name!r}", "joins", self.joins, tuple | list)
         self._set_table()
         self._set_stream()
         set_fields(

@@ -7,17 +7,20 @@ import json
 import os
 import pickle
 from collections.abc import Callable, Iterator
+from functools import partial
 from importlib import import_module
 from itertools import product
 from operator import getitem
 from pathlib import Path
 from typing import Any
 
+import pandas as pd
 import pyarrow as pa
 import pydantic
 import pytest
 
 import tondo
+import tondo.features as f
 from tondo.app.surface.in_job import JobStore
 from tondo.features import TondoError
 from tondo.features.boundary import Unexpected, boundary, wrapped
@@ -129,3 +132,18 @@ def test_every_public_method_is_guarded(kind: type) -> None:
     """A new method needs no decorator of its own."""
     methods = [getattr(kind, name) for name in dir(kind) if not name.startswith("_")]
     assert {method.__code__.co_name for method in methods} == {"guarded"}
+
+
+@pytest.mark.parametrize("value", [pd.NA, pd.Series([1, 2]), pd.Series([1, 2]).to_numpy()])
+def test_a_definition_refuses_values_without_a_truth_value(value):
+    """Testing one in an ``if`` would raise an error of NumPy or pandas."""
+    view = f.RequestView("r", {"x": int}, {"x": f.col("x")})
+    source = partial(f.Source, "s", table="lake.s", event_time="at")
+    for create, options in [
+        (f.Expect, ["daily"]),
+        (source, ["joins", "event_time", "available_at"]),
+        (partial(f.FeatureService, "s", [view]), ["on_stale", "clock"]),
+    ]:
+        for option in options:
+            with pytest.raises(f.DefinitionError, match=option):
+                create(**{option: value})
