@@ -83,3 +83,77 @@ def test_a_class_of_only_the_newest_rows_is_named(tmp_path: Path) -> None:
     assert output.count("Check: returned is") == 1
     orders.loc[560:, "returned"] = None
     assert "The probability that" in _init(tmp_path / "after", orders=orders)
+
+
+def _definitions(folder):
+    return (folder / "p" / "definitions.py").read_text()
+
+
+def test_a_category_stays_an_input_when_a_table_describes_it(tmp_path):
+    """The table's columns cannot tell web from app."""
+    channels = pd.DataFrame({"channel": ["web", "app", "shop"], "online": [1, 1, 0]})
+    _init(tmp_path, orders=_orders().assign(channel=[*channels.channel] * 200), channels=channels)
+    assert 'f.last(f.col("online"))' in _definitions(tmp_path)
+    assert '"channel": f.col("channel")' in _definitions(tmp_path)
+
+
+def test_dotted_codes_are_text_if_their_name_says_so(tmp_path):
+    """Under another name, they get a warning."""
+    codes = ["250.0", "250.00", "401.9"] * 200
+    output = _init(tmp_path, orders=_orders().assign(icd9_code=codes, finding=codes))
+    assert '"icd9_code": str' in _definitions(tmp_path)
+    assert "Check: finding has '250.0' and '250.00'" in output
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_row_number_is_no_evidence_of_a_tenant(tmp_path, seed):
+    """It is alike in any rows that are close in time."""
+    random, channels = np.random.default_rng(seed), ["web", "app", "shop"]
+    visits = pd.DataFrame(
+        {
+            "visit_id": range(1, 3_001),
+            "customer_id": random.integers(1, 200, 3_000),
+            "visited_at": pd.date_range("2020-01-01", periods=3_000, freq="171min"),
+            "channel": random.choice(channels, 3_000),
+        }
+    )
+    output = _init(tmp_path, orders=_orders().assign(channel=channels * 200), visits=visits)
+    assert "only alike" not in output
+
+
+def test_emptied_cells_are_counted_and_keep_the_kind_of_model(tmp_path):
+    """One fraction among zeros and ones does not turn the label into a quantity."""
+    orders = _orders().astype({"amount": str}).replace({"yes": "1", "no": "0"})
+    orders.loc[7, "returned"], orders.loc[:4, "amount"] = "0.5", ">250"
+    output = _init(tmp_path, orders=orders)
+    assert "neither 0 nor 1" in output
+    assert "(5 cells)" in output
+    assert "answer=" not in (tmp_path / "p/models/returned/model.py").read_text()
+
+
+def test_labels_that_are_not_known_yet_are_questioned(tmp_path):
+    """Recent orders have not had the time to be returned."""
+    orders = _orders()
+    assert "of the newest" not in _init(tmp_path / "before", orders=orders)
+    orders.loc[519, "returned"], orders.loc[520:, "returned"] = "yes", "no"
+    assert "in all of the newest 80 rows" in _init(tmp_path / "after", orders=orders)
+
+
+@pytest.mark.parametrize("is_same", [False, True])
+def test_a_column_does_not_displace_a_calendar_feature(tmp_path, is_same):
+    """Unless it has the same values."""
+    orders = _orders()
+    orders["hour"] = orders.ordered_at.dt.hour if is_same else orders.index % 7
+    _init(tmp_path, orders=orders)
+    assert ("f.query_time().hour()" in _definitions(tmp_path)) != is_same
+
+
+def test_parts_of_a_table_can_be_combined_as_the_hint_says(tmp_path):
+    """Their names differ in a word, so they are not combined without asking."""
+    parts = tmp_path / "data" / "orders"
+    parts.mkdir(parents=True)
+    with pytest.raises(BadInput) as refused:
+        _init(parts, orders_app=_orders()[::2], orders_web=_orders()[1::2])
+    assert "a folder data/NAME" in refused.value.hint
+    output = draft_project(tmp_path / "p", "p", [parts.parent], "returned", format=Format())
+    assert "orders is one table of 2 files" in "\n".join(output)

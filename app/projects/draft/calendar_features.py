@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.projects.draft.future_times import is_plausible
+from tondo.app.projects.draft.measures import count_groups, group_codes
 from tondo.app.projects.draft.snapshots import stamped_period
 from tondo.app.projects.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
@@ -28,6 +29,16 @@ def calendar_features(table: Table, time: str) -> dict[str, str]:
         parts.append("month")
     moment = "f.query_time()" if zone == "UTC" else f'f.query_time().in_zone("{zone}")'
     return {part: f"{moment}.{part}()" for part in parts}
+
+
+def repeats_part(table: Table, time: str, part: str) -> bool:
+    """Whether the column that is named like a calendar feature determines that feature."""
+    if part not in table.columns:
+        return False
+    instants = table.columns[time].values.cast(pa.timestamp("us", table.format.zone or "UTC"))
+    values = {"weekday": pc.day_of_week, "hour": pc.hour, "month": pc.month}[part](instants)
+    column = table.columns[part]
+    return column.is_key and count_groups(group_codes([column.values, values])) <= column.distinct
 
 
 def calendar_notes(table: Table, time: str) -> Iterator[str]:

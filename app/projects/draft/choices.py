@@ -50,6 +50,7 @@ from tondo.app.projects.draft.views import Facts, History, usual_window
 
 _MOST_NUMBERS, _MOST_HISTORIES = 3, 3
 _MANY_VALUES = 20
+_FEW_IDS = 100
 _FEWEST_EVENTS = 2
 """Events that an entity must have on average for its history to say something."""
 
@@ -193,7 +194,8 @@ def choose(
     by, split_notes = _split(main, outcome, time, subject)
     views: list[History | Facts] = [*histories, *facts]
     keys = {column for view in views for column in view.columns}
-    described = {column for view in facts for column in view.columns}
+    # Facts stand in for an id with many values, but may say little about a channel or a country.
+    described = {n for view in facts for n in view.columns if main.columns[n].distinct > _FEW_IDS}
     described |= {column for column, whole in whole_keys.items() if whole[1:]}  # ambiguous alone
     if ahead:  # of the row itself, only what the user says is planned that early
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
@@ -397,6 +399,8 @@ def _inputs(
             is_doubtful = column.dtype == "int" and not says_id(name)
             as_number = f". If it is a quantity, add --keep {name}" if is_doubtful else ""
             screening.leave_out(main.name, name, f"it is an id{as_number}")
+        elif not (is_split_key or names_a_person(name) or column.is_unique):
+            screening.note(f"{name} is only used to look up features, and not as a category.")
 
 
 def _nothing_to_learn(

@@ -35,9 +35,8 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
         names = [f"{table.name}.{name}" if is_spread else name for table, name in matches]
         what = "is in several tables" if is_spread else "matches several columns"
         choices = " or ".join(map(shlex.quote, names))
-        raise BadInput(
-            f"{spelling!r} {what}", f"{_odd_file(tables, matches[0][0])}Write {option} {choices}."
-        )
+        advice = _odd_file(tables, matches[0][0]) or _same_headers([t for t, _ in matches])
+        raise BadInput(f"{spelling!r} {what}", f"{advice}Write {option} {choices}.")
     table, name = matches[0]
     if name not in table.columns:
         raise BadInput(
@@ -45,6 +44,16 @@ def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Ta
             f"Correct the file, or name another column with {option}.",
         )
     return table, table.columns[name]
+
+
+def _same_headers(tables: Sequence[Table]) -> str:
+    """A sentence on how to make one table of files with the same columns, or ""."""
+    if len({t.name for t in tables}) < 2 or len({frozenset(t.headers) for t in tables}) > 1:
+        return ""
+    return (
+        "If these files are parts of one table, move them into a folder data/NAME, and pass "
+        "--data data. Otherwise choose one. "
+    )
 
 
 def _odd_file(tables: Sequence[Table], table: Table) -> str:

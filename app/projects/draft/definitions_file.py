@@ -6,7 +6,7 @@ import keyword
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
-from tondo.app.projects.draft.calendar_features import calendar_features
+from tondo.app.projects.draft.calendar_features import calendar_features, repeats_part
 from tondo.app.projects.draft.choices import Choices
 from tondo.app.projects.draft.clock_changes import MARGIN, moves_with_clocks
 from tondo.app.projects.draft.key_names import row_name, subject
@@ -229,7 +229,11 @@ def _request(choices: Choices, name: str) -> str:
     if choices.time:
         own = {feature for feature, _ in features}
         calendar = calendar_features(choices.main, choices.time)
-        features += [(part, text) for part, text in calendar.items() if part not in own]
+        for part, text in calendar.items():
+            if part not in own:
+                features.append((part, text))
+            elif not repeats_part(choices.main, choices.time, part):
+                features.append((f"{part}_of_request", text))
     if not features:
         return ""
     types = {n: python_type(choices.main.columns[n].dtype) for n in choices.inputs}

@@ -56,6 +56,8 @@ class Finding:
             return
         self.read_as |= dict.fromkeys(texts)
         others = f", like {listed(texts[1:])}" if texts[1:] else ""
+        count = pc.is_in(raw.texts(), pa.array(texts)).true_count if raw.parts else 0
+        others += f" ({count:,} cells)" if count > 1 else ""
         self.notes.append(
             f"{raw.place_of(texts[0])}: {raw.name} is {texts[0]!r}, which is {why}. It is read as "
             f"empty{others}: correct the file, or change read_as= in definitions.py."

@@ -97,10 +97,13 @@ class IdScopes:
         """The numbers that stay alike over time for an id in a scope, but not across scopes."""
         a, b = self._repeats(over_time=True)
         c, d = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
+        before, after = self._scope_changes()
         names = []
         for column in filter(is_number, self._others()) if min(len(a), len(c)) >= _MANY else ():
             values = numbers(column)
             values = values - group_means(self._scopes, values)[self._scopes]
+            if correlation(values[before], values[after]) > _ALIKE:
+                continue  # it follows the time in all scopes, as a row number does
             is_unrelated = abs(correlation(values[c], values[d])) < 3 / np.sqrt(len(c))
             if is_unrelated and correlation(values[a], values[b]) > _ALIKE:
                 names.append(column.name)
@@ -135,6 +138,15 @@ class IdScopes:
             moments = key_codes(self._table, [time])[self._rows]
             rows = np.unique(combined(self._things, moments), return_index=True)[1]
         return _neighbors(rows, self._things)
+
+    def _scope_changes(self) -> tuple[Ints, Ints]:
+        """Pairs of successive rows with the same id, but different scopes."""
+        rows = np.arange(len(self._rows))
+        if time := event_time(self._table):
+            rows = np.argsort(numbers(take(self._table.columns[time], self._rows)))
+        a, b = _neighbors(rows, self._ids)
+        is_change = self._scopes[a] != self._scopes[b]
+        return a[is_change], b[is_change]
 
     def _others(self) -> Iterator[Column]:
         for name, column in list(self._table.columns.items())[:_MOST_COLUMNS]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import unicodedata
 from collections import Counter
 from collections.abc import Container
@@ -37,6 +38,7 @@ _QUANTITY = (
     r"|^\p{Sc}?\d{1,3}k? ?(?:-|to|/) ?\p{Sc}?\d{1,3}\D{0,8}$"  # 10-20, 120/80
 )
 """A number with some decoration, but not a code such as C17, a date or an address."""
+_CODE_NAME = re.compile(r"(^|_)(?<!of_)(?<!per_)(code|version|icd_?\d*)$")
 _IS_TEXT = "is read as text"
 _SAMPLE = 1_000
 _FEW_VALUES = 20
@@ -60,6 +62,8 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         return None
     if is_named_like_an_id(raw.name) and bare.share(ROUNDED):
         return Finding("str")
+    if _CODE_NAME.search(raw.name) and bare.share(r"^\d+\.\d*[1-9]\d*$") > RARE:
+        return Finding("str")  # as numbers, the versions 3.1 and 3.10 would be one
     column = replace(
         column, format=replace(column.format, units={raw.name: unit} if unit else None)
     )
@@ -91,13 +95,12 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         finding.read_as_empty(
             raw, _stray_fractions(values, column, finding), "not a whole number like the other ids"
         )
+    stray = [] if unit else _stray(values, column, values.without(finding.read_as))
+    finding.read_as_empty(raw, stray, "neither 0 nor 1, unlike all others")
     texts = values.without(finding.read_as)
     fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())
     if _parses(column, pa.concat_arrays([texts, fixed]), "int"):
         finding.dtype = "int"
-        finding.read_as_empty(
-            raw, _stray(values, column, texts), "neither 0 nor 1, unlike all others"
-        )
     if unit == "%":
         # Without the sign, 12 may mean 12% or 1,200%.
         unsigned = texts.filter(pc.match_substring_regex(texts, r"^[^%]*[1-9][^%]*$"))
@@ -112,9 +115,7 @@ def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
     if len(texts) > _MOST_CODES:
         return []
     spellings: dict[str, str] = {}
-    for text in sorted(
-        texts.filter(pc.match_substring_regex(texts, r"^\d+\.[1-9]\d*$")).to_pylist()
-    ):
+    for text in sorted(texts.filter(pc.match_substring_regex(texts, r"^\d+\.\d+$")).to_pylist()):
         if (other := spellings.setdefault(text.rstrip("0"), text)) != text:
             note = (
                 f"Check: {raw.name} has {other!r} and {text!r} ({raw.place_of(text)}), which are "
@@ -230,7 +231,7 @@ def _stray(values: Values, column: Column, texts: pa.Array) -> list[str]:
     if len(texts) != 3:
         return []
     numbers = dict(
-        zip(cast_column(column, texts, "int").to_pylist(), texts.to_pylist(), strict=True)
+        zip(cast_column(column, texts, "float").to_pylist(), texts.to_pylist(), strict=True)
     )
     rows = {number: values.rows_with([text]) for number, text in numbers.items()}
     if min(rows.get(0, 0), rows.get(1, 0)) < _FREQUENT:

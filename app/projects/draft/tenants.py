@@ -171,7 +171,7 @@ class Tenants:
         columns = [
             column
             for column in map(as_key, table.columns.values())
-            if column.is_key and (table.name, column.name) not in (key, self._predicted)
+            if column.is_key and column.name not in (key[1], self._predicted[1])
             if (table.name, column.name) not in self._guidance.unlinked
             if not (names_a_person(column.name) and not _is_own(key) and column.distinct > size / 2)
             if column.distinct > 1 and column.known >= 0.9 * table.rows
