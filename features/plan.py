@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from tondo.features.aggregations import Aggregation
+from tondo.features.checks import check_kind
 from tondo.features.definitions import FeatureService, FeatureView, RequestView
 from tondo.features.dtypes import DType
 from tondo.features.frozen import ByValue, Computed, FrozenMap
@@ -137,8 +138,10 @@ def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:
     Raises BadInput for an invalid reference, NotFound for an unknown name or fingerprint, and
     DefinitionError for definitions that do not fit together.
     """
+    from tondo.features.library import Library
     from tondo.features.resolution import resolve_service, service_of
 
+    check_kind("resolve()", "library", library, Library)
     return resolve_service(library, service_of(library, refs))
 
 

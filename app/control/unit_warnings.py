@@ -150,10 +150,11 @@ def _feature_warnings(subject: str, applied: Findings, planned: Findings) -> Ite
             "again."
         )
     elif fixed:
+        change = "Correct it, then" if planned.warnings else "This change corrects it;"
         yield (
             f"{subject}, as applied, combines seconds with {duration(round(fixed[0]))} in "
-            "microseconds, so its values are wrong. This change corrects it; materialize it and "
-            "train its models again."
+            f"microseconds, so its values are wrong. {change} materialize it and train its "
+            "models again."
         )
 
 

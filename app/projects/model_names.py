@@ -29,10 +29,22 @@ def model_name_warnings(
     monitors = [each for each in resources if each.kind == "Monitor"]
     with suppress(TondoError):  # definitions may need tables, or those of other projects
         library = library_of(resources)
+        services = [each.name for each in resources if each.kind == "FeatureService"]
         for model in models:
+            yield from _baseline_warnings(model, services)
             watching = [each for each in monitors if each.spec["family"] == model.family]
             with suppress(TondoError):
                 yield from _warnings(model, watching, library)
+
+
+def _baseline_warnings(model: CanvasModel, services: Sequence[str]) -> Iterator[str]:
+    # Other names are lists of features, or belong to another project.
+    for name in filter(str.isidentifier, model.baselines if model.service in services else ()):
+        if name not in services:
+            yield (
+                f"ModelFamily/{model.family}: baselines has {name!r}, which is not a service of "
+                f"this project. {did_you_mean(name, services, 'services')}"
+            )
 
 
 def _warnings(model: CanvasModel, monitors: Sequence[Resource], library: Library) -> Iterator[str]:

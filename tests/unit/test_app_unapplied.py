@@ -293,3 +293,11 @@ def test_a_spine_column_that_its_source_lacks_is_named(shop, field):
     add(shop, "models/a/model.py", f"from definitions import *\n{arguments = }\n{model}")
     (warning,) = load_paths([shop])[2]
     assert f"{field} has 'amont', which matches no declared column" in warning
+
+
+def test_an_unknown_baseline_is_named(shop):
+    """With the nearest service."""
+    model = MODEL.format("MODEL").replace("split=", "baselines=['frauds'], split=")
+    add(shop, "models/a/model.py", model)
+    (warning,) = load_paths([shop])[2]
+    assert "baselines has 'frauds'" in warning

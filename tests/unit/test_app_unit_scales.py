@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import math
 from dataclasses import replace
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 
 import numpy as np
@@ -191,3 +191,11 @@ def test_weeks_months_and_years_are_units_too() -> None:
 def test_a_rounded_duration_keeps_its_unit(rounding: Any) -> None:
     """Ten days are more than a second and a half."""
     assert value(f.last(rounding(f.seconds(3) / 2) < LATE)) is True
+
+
+def test_habits_from_nanoseconds_get_a_warning():
+    """Times are cast to nanoseconds in pandas, and in Tondo to microseconds."""
+    for expr in (EPOCH // 10**9, MICROS / 1e9):
+        assert "For seconds, divide by 1_000_000" in warnings(expr)[0]
+    assert "looks like nanoseconds" in warnings(pd.Timestamp("2020").value < EPOCH)[0]
+    assert "10,000 years" in warnings(timedelta(seconds=f.days(7)) > LATE)[0]

@@ -6,7 +6,15 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from tondo.features.durations import DAY, MILLISECOND, MINUTE, SECOND, duration, is_multiple
+from tondo.features.durations import (
+    CALENDAR,
+    DAY,
+    MILLISECOND,
+    MINUTE,
+    SECOND,
+    duration,
+    is_multiple,
+)
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Col, DurationLit, Expr, Lit
 from tondo.features.language.units.names import unit_call, unit_in_name
@@ -61,6 +69,11 @@ class Findings:
         if not isinstance(constant.value, int | float) or not math.isfinite(constant.value):
             return
         length = abs(constant.value * constant.unit)
+        if length > CALENDAR and is_multiple(length, MINUTE * SECOND):
+            self.warn(
+                "has a duration of over 10,000 years. If you passed days() to timedelta(), use "
+                "only one of them."
+            )
         minutes = round(length / MINUTE)
         offset = round(abs(length - minutes * MINUTE), 1)
         # One microsecond makes a bound exclusive, and tenths of a second are meant as they are.

@@ -141,10 +141,12 @@ class ScaleCheck:
         """Warns about a unit that is a thousand or a million times off from a usual one."""
         usual = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks", 30 * DAY: "months"}
         usual |= {365 * DAY: "years", 1461 * DAY // 4: "years", MINUTE: "minutes"}
+        if scale.base < SECOND:  # pandas casts times to nanoseconds, so people divide by 1e9
+            usual[SECOND] = "seconds"
         for unit, name in usual.items():
             for error in (1e-6, 1e-3, 1e3):
                 # Hours times 1,000 may be a price, but nothing explains a short divisor.
-                is_short = scale.base * 1.5 < scale.unit and scale.base < SECOND
+                is_short = scale.base * 1.5 < scale.unit and scale.base < SECOND < unit
                 if math.isclose(scale.unit, unit * error) and (error > 1 or is_short):
                     self.warnings.append(
                         f"divides {_describe(replace(scale, unit=scale.base))} by "
@@ -209,14 +211,14 @@ class ScaleCheck:
         return None
 
 
-def _likely_unit(number: float, scale: Scale, op: str) -> int | None:
+def _likely_unit(number: float, scale: Scale, op: str) -> float | None:
     """The unit in which a constant makes sense, if it makes none in that of the scale."""
     name, length = unit_name(scale.unit), number * scale.unit
     if not name:
         return None
     if scale.is_epoch and op in _COMPARISONS:
         low, high = PLAUSIBLE_TIMES
-        units = (unit for unit in (1, MILLISECOND, SECOND) if low <= number * unit <= high)
+        units = (unit for unit in (1e-3, 1, MILLISECOND, SECOND) if low <= number * unit <= high)
         return next((unit for unit in units if _are_different(unit, scale.unit)), None)
     if scale.unit > 2 * MINUTE:
         smaller = (1, MILLISECOND, SECOND)
