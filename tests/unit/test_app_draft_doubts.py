@@ -157,3 +157,54 @@ def test_parts_of_a_table_can_be_combined_as_the_hint_says(tmp_path):
     assert "a folder data/NAME" in refused.value.hint
     output = draft_project(tmp_path / "p", "p", [parts.parent], "returned", format=Format())
     assert "orders is one table of 2 files" in "\n".join(output)
+
+
+@pytest.mark.parametrize(
+    ("name", "spelling"),
+    [
+        ("x", "%Y年%m月%d日 %H:%M"),
+        ("x", "%Y년 %m월 %d일"),
+        ("x", "[%d/%b/%Y:%H:%M:%S +0000]"),
+        ("x", '="%Y-%m-%d %H:%M"'),
+        ("x", "'%Y-%m-%d"),
+        ("x", "/Date(%s000)/"),
+        ("ordered_at", "%d-%b"),
+        ("order_date", "day %j of %Y"),
+    ],
+)
+def test_an_unreadable_time_is_a_question(tmp_path, name, spelling):
+    """Its name or its values show that it is one."""
+    orders = _orders()
+    orders[name] = orders.pop("ordered_at").dt.strftime(spelling)
+    with pytest.raises(BadInput, match="--time none"):
+        _init(tmp_path, orders=orders)
+
+
+def test_day_numbers_of_another_calendar_are_pointed_out(tmp_path):
+    """They stay numbers, and the split has no time."""
+    orders = _orders()
+    orders["ordered_at"] = pd.DatetimeIndex(orders.ordered_at).to_julian_date()
+    output = _init(tmp_path, orders=orders)
+    assert "cannot be read as times" in output
+    assert "says nothing about later periods" in output
+
+
+def test_minus_one_means_yes_next_to_zero(tmp_path):
+    """That is how Access exports booleans."""
+    orders = _orders()
+    assert "is -1" in _init(
+        tmp_path, orders=orders.assign(returned=(orders.returned == "yes") * -1)
+    )
+
+
+def test_a_list_with_many_repeated_ids_is_not_added_up(tmp_path):
+    """The sum of two ages means nothing."""
+    customers = pd.DataFrame({"id": [*range(1, 60), *range(1, 20)], "age": [30, 41, 52] * 26})
+    assert "19 rows repeat one" in _init(tmp_path, orders=_orders(), customers=customers)
+
+
+def test_a_random_split_prefers_columns_without_gaps(tmp_path):
+    """Rows that lack a column of the split would not be learned."""
+    orders = _orders()[["amount", "returned"]].assign(weight=np.random.default_rng(2).random(600))
+    orders.loc[:2, "weight"] = None
+    assert "Not learned from" not in _init(tmp_path, orders=orders)

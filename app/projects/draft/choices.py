@@ -128,9 +128,7 @@ def choose(
     if not time:
         times.require_certain(main, is_main=True)
     if ahead and not time:
-        raise BadInput(
-            f"{name} has no time, so nothing can be predicted ahead", "Leave out --ahead."
-        )
+        raise _no_time_to_forecast(main)
     screening = Screening(name, Evidence(outcome), guidance, routes.origins)
     for note in (*tenants.notes, *key_notes.values(), *reused_id_notes(tables, links)):
         screening.note(note)
@@ -360,7 +358,13 @@ def _split(
         by = [] if time else row_identity(main, outcome.column)
         return by, [random_split_note(main, by)] if by else []
     why = f", as they tend to share their {outcome.column.name}" if subject.has_one_outcome else ""
-    return subject.key, [*group_split_notes(main, subject.key, why)]
+    notes = [*group_split_notes(main, subject.key, why)]
+    if not time:
+        notes.append(
+            f"No column of {main.name} is used as its time, so the score says nothing about later "
+            "periods. If it has one, add --time COLUMN."
+        )
+    return subject.key, notes
 
 
 def _without_group_names(
@@ -401,6 +405,18 @@ def _inputs(
             screening.leave_out(main.name, name, f"it is an id{as_number}")
         elif not (is_split_key or names_a_person(name) or column.is_unique):
             screening.note(f"{name} is only used to look up features, and not as a category.")
+
+
+def _no_time_to_forecast(main: Table) -> BadInput:
+    for column in main.columns.values():
+        if column.dtype == "time" and column.known < main.rows:
+            return BadInput(
+                f"{column.name} is empty in {main.rows - column.known:,} of {main.rows:,} rows, "
+                "so nothing can be predicted ahead",
+                "Give every row its time, without merged cells, or leave out --ahead.",
+            )
+    what = f"{main.name} has no time, so nothing can be predicted ahead"
+    return BadInput(what, "Leave out --ahead.")
 
 
 def _nothing_to_learn(

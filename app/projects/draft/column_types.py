@@ -23,7 +23,12 @@ from tondo.app.projects.draft.time_columns import (
     numbers_as_times,
     odd_numbers,
 )
-from tondo.app.projects.draft.unread_times import UnreadTime, read_short_times, short_time_texts
+from tondo.app.projects.draft.unread_times import (
+    UnreadTime,
+    read_short_times,
+    short_time_texts,
+    unrecognized_time,
+)
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import replaced
 from tondo.features.reading.column import Column
@@ -111,6 +116,11 @@ def table_types(
                 notes.append(f"Check: {reading.problem}. {reading.remedy}")
         elif (error := findings[raw.name].error) is not None:
             unread.insert(0, UnreadTime(raw.name, error.what, error.hint))
+        elif all(raw.name != each.column for each in unread) and not is_outcome(raw):
+            dtype = findings[raw.name].dtype
+            if dtype in ("str", "int", "float") and (time := unrecognized_time(raw)):
+                notes.append(f"Check: {time.problem}. {time.remedy}")
+                unread += [time] if dtype == "str" else []  # numbers are usable as they are
         notes += findings[raw.name].notes
         if raw.parts and all(raw.name != time.column for time in unread):
             notes += filter(None, [unread_number_note(raw, values[raw.name], findings[raw.name])])

@@ -105,7 +105,8 @@ def _useless(table: Table, column: Column, time: str) -> str:
         if (share := later_share(column, table.columns[time], or_equal=True)) > 0.5:
             return f"it is not before {time} in {share:.0%} of the rows that have both"
         if later_share(column, table.columns[time]) > _OFTEN:
-            return f"it is often later than {time}"
+            hint = ". If its years have two digits, write four" if "birth" in column.name else ""
+            return f"it is often later than {time}{hint}"
     if not column.known:
         return "it has no values"
     if "<" in column.dtype:

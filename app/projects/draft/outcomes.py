@@ -120,7 +120,7 @@ def _usual_outcome(column: Column) -> Outcome:
 def _happened(column: Column, values: list[Any]) -> Any:
     """The value that says yes, or else the greater of two numbers, or the rarer of two texts."""
     if column.dtype != "str":
-        return max(values)
+        return -1 if {*values} == {0, -1} else max(values)  # Access writes true as -1
     for value in values:
         if str(value).strip().casefold() in _YES:
             return value

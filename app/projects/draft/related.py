@@ -695,7 +695,8 @@ def _has_own_key(table: Table, keys: Sequence[str]) -> bool:
 def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
     """The number of duplicate rows in a table with one row for each key; 0 for other tables."""
     column = table.columns[keys[0]]
-    if len(keys) > 1 or column.distinct < 0.9 * column.known:
+    is_list = _has_own_key(table, keys) and not time
+    if len(keys) > 1 or column.distinct < (0.5 if is_list else 0.9) * column.known:
         return 0
     if not _has_own_key(table, keys):
         plain = [name for name, each in table.columns.items() if "<" not in each.dtype]

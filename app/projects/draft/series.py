@@ -76,12 +76,18 @@ def series_key(
     chosen = tuple(name.strip() for name in answer.split(","))
     if set(chosen) <= set(names):
         return chosen
+    hint = "Add up the rows of each series and time in the file"
+    if guesses:
+        hint = f"Name them, for example with --key {guesses[0]}"
+    elif len(table.files) > 1:
+        hint = (
+            f"If each file is a series, put it into a folder named like {table.name}/store=1. "
+            "Otherwise add up the rows of each series and time"
+        )
     raise BadInput(
         f"{table.name} has several rows at one {time}, and it is not clear which columns tell "
         "their series apart",
-        f"Name them, for example with --key {guesses[0]}, or leave out --ahead."
-        if guesses
-        else "Add up the rows of each series and time in the file, or leave out --ahead.",
+        f"{hint}, or leave out --ahead.",
     )
 
 

@@ -155,6 +155,10 @@ def row_identity(table: Table, outcome: Column) -> list[str]:
     known = [each for each in known if each.name != outcome.name] or list(table.columns.values())
     usable = [each for each in known if each.name != outcome.name and "<" not in each.dtype]
     usable.sort(key=lambda column: (-column.distinct, not column.is_key))
+    complete = [column for column in usable if column.known == table.rows][:_MOST_COLUMNS]
+    names = [column.name for column in complete]
+    if names and count_groups(key_codes(table, names)) > _APART * table.rows:
+        usable = complete
     chosen: list[str] = []
     for column in usable[:_MOST_COLUMNS]:
         chosen.append(column.name)

@@ -12,6 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.projects.draft.findings import MOSTLY, Finding, Values
+from tondo.app.projects.draft.key_names import says_id
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import Column
@@ -31,6 +32,13 @@ _MONTH_AND_YEAR = (
     r"(?i)^(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)"
     rf"(uary|ruary|ch|il|e|y|ust|t|tember|ober|ember)?[-/. ']+{_YEAR}$"
 )
+_CLEAR_NAME = re.compile(r"(^|_)(?<!to_)(date|datetime|timestamp|datum|fecha)$|_(at|dt|ts)$")
+_LENGTH_NAME = re.compile(r"(^|_)(age|since|until|before|after|days|months|years|per)_")
+_DATE_INSIDE = (
+    r"^\PL{0,3}(19|20)\d\d ?[-/.年년] ?\d\d? ?[-/.月월] ?\d\d?(\D.{0,20})?$"
+    r"|^\PL{0,3}\d\d?[-/ ]\pL{3,9}[-/ ](19|20)\d\d.{0,20}$|^/Date\(-?\d+"
+)
+_FEWEST_TIMES = 10
 _SAMPLE = 1_000
 _FEWEST_MONTHS = 3
 
@@ -68,6 +76,26 @@ def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = Fals
     patterns = (_MONTH_AND_YEAR, _DIGITS) if is_named else (_MONTH_AND_YEAR,)
     matches = max(pc.match_substring_regex(texts, each).true_count for each in patterns)
     return bool(matches >= MOSTLY * len(texts) > 0)
+
+
+def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
+    """For a column that was not read as a time: whether its name or its values say it is one."""
+    if _BIRTH.search(raw.name) or says_id(raw.name):
+        return None
+    values = (raw.texts() if raw.parts else raw.typed[0]).drop_null().unique()
+    texts = values[:_SAMPLE].cast(pa.string())
+    if pc.all(pc.match_substring_regex(texts, r"^\d{4}$|^\d\d?:\d\d")).as_py():
+        return None  # years and times of day are combined with other columns later
+    is_named = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
+    matches = texts.filter(pc.match_substring_regex(texts, r"\d" if is_named else _DATE_INSIDE))
+    if len(matches) < max(_FEWEST_TIMES, MOSTLY * len(texts)):
+        return None
+    return UnreadTime(
+        raw.name,
+        f"{raw.files[0].name}: {raw.name} has values such as {matches[0].as_py()!r}, which cannot "
+        "be read as times",
+        "If it is a time, write it like 2025-01-31 or 2025-01-31 14:30.",
+    )
 
 
 def short_time_texts(raw: RawColumn, *, is_required: bool) -> pa.Array | None:
