@@ -188,8 +188,12 @@ def _reference(dataset: Dataset, time: str) -> dict[str, Bins]:
     by_time: Any = slice(None)
     if time in rows.column_names:
         by_time = pc.sort_indices(rows.column(time)).to_numpy()
+    floats = {field.name for field in rows.schema if pa.types.is_floating(field.type)}
     numbers = ((name, input_values(rows, name)) for name in names)
     return {
-        **{name: with_codes(bins_of(values), values[by_time]) for name, values in numbers},
+        **{
+            name: with_codes(bins_of(values), values[by_time], is_float=name in floats)
+            for name, values in numbers
+        },
         **{name: text_bins(rows.column(name), known) for name, known in texts.items()},
     }

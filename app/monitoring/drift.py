@@ -188,6 +188,8 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
     else:
         (table, time), learned = _rows(platform, package, version.version, spec, window), None
         rows, covered = table.num_rows, window
+        if is_counted:
+            others.append("read from the prediction log, which leaves out /v2 requests")
         advance("compare", 1, 2)
         if spec.segment:
             folder, id = platform.home.training_sets, version.lineage.training_set

@@ -77,7 +77,7 @@ def _reference(rows: pa.Table, column: str, texts: Texts | None, has_codes: bool
     if texts is None:
         values = input_values(rows, column)
         bins = bins_of(values)
-        return histogram_in(with_codes(bins, values) if has_codes else bins)
+        return histogram_in(with_codes(bins, values, is_float=True) if has_codes else bins)
     return histogram_in(text_bins(rows.column(column), *texts))
 
 

@@ -265,6 +265,15 @@ def test_replicas_count_new_codes() -> None:
     assert counted.beyond == 2
 
 
+def test_a_fraction_between_whole_floats_is_new():
+    """Such as half a star, or a mean that fills the gaps."""
+    stars = np.random.default_rng(0).integers(1, 6, 2_000).astype(float)
+    reference = histogram_in(with_codes(bins_of(stars), stars, is_float=True))
+    stars[::20] = 2.5
+    (column,) = check({"x": reference}, {"x": reference.count(stars)}).features
+    assert (column.outside, column.drifted) == (0.05, True)
+
+
 def test_a_count_that_changes_daily_has_no_codes() -> None:
     """It has few values too, but new ones are normal."""
     daily = np.repeat(np.random.default_rng(0).integers(200, 400, 60), 100).astype(float)

@@ -118,11 +118,11 @@ def bins_of(values: npt.ArrayLike) -> Bins:
     return replace(bins, limits=_limits(usual), outside=len(present) - len(usual))
 
 
-def with_codes(bins: Bins, values: Floats) -> Bins:
+def with_codes(bins: Bins, values: Floats, *, is_float: bool = False) -> Bins:
     """Adds the distinct values if they look like codes, such as the numbers of a few stores.
 
     ``values`` are in the order of time. The share of new codes in their last quarter is what later
-    rows may have by chance.
+    rows may have by chance. A column that ``is_float`` can have new values between any two.
     """
     present = values[~np.isnan(values)]
     codes, first, rows = np.unique(present, return_index=True, return_counts=True)
@@ -130,7 +130,8 @@ def with_codes(bins: Bins, values: Floats) -> Bins:
     if bins.limits is None or not is_few or not np.isfinite(codes).all() or (codes % 1).any():
         return bins
     low, high = bins.limits
-    if math.floor(high) - math.floor(low) == ((codes > low) & (codes <= high)).sum():
+    is_dense = math.floor(high) - math.floor(low) == ((codes > low) & (codes <= high)).sum()
+    if is_dense and not (is_float and len(codes) > 1):
         return bins  # the limits admit no other whole number
     earlier = len(present) * 3 // 4
     share = rows[first >= earlier].sum() / (len(present) - earlier)
