@@ -50,7 +50,7 @@ from tondo.training.provenance import CodeState, environment
 from tondo.training.retrieval import items_of, judged
 from tondo.training.stepping import Caching, Elsewhere, StepDone, Stepper
 from tondo.training.steps import RunContext
-from tondo.training.target_remarks import weak_target_remarks
+from tondo.training.target_remarks import shifted_level_remarks, weak_target_remarks
 from tondo.training.tensor_layout import layout_remarks
 from tondo.training.trainers.port import FittedModel, Trainer
 
@@ -282,6 +282,8 @@ def _gated(
     if dataset.answer.kind == "values" and not useless:
         names, means = dataset.answer.names, dataset.train.label.mean(axis=0)
         remarks += weak_target_remarks(names, dataset.test.label, scores, "a constant", means)
+    if dataset.answer.kind == "value" and model.metric == "rmse" and not useless:
+        remarks += shifted_level_remarks(dataset.test.label, scores)
     measured_now = comparison.champion or comparison.flattered or {}
     if decline := decline_remark(model.metric, measured_now, inputs.champion_recorded):
         remarks.append(decline)

@@ -1,4 +1,4 @@
-"""Checks each target of a model with several, as the largest numbers decide its pooled metric."""
+"""Points out weak predictions of numbers that the gates let pass."""
 
 from __future__ import annotations
 
@@ -31,3 +31,13 @@ def weak_target_remarks(
                 "The gates pool all targets, so those with the largest numbers decide: scale the "
                 "labels alike, or train a model for each."
             )
+
+
+def shifted_level_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
+    """A remark if the test rows' own mean, which no gate may use, would beat the model."""
+    error, spread = np.sqrt(np.mean((scores - labels) ** 2)), labels.std()
+    if error > spread > 0:
+        yield (
+            f"Its rmse of {error:.4g} is worse than the {spread:.4g} of the test rows' own mean. "
+            "The label may have shifted since the training rows."
+        )

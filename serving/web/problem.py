@@ -26,6 +26,7 @@ from tondo.serving.errors import (
     Unauthorized,
     WrongMethod,
 )
+from tondo.training.package.own_code.process import CodeFailed
 
 PROBLEM_JSON = b"application/problem+json"
 
@@ -83,6 +84,11 @@ def message_of(error: Exception, request_id: str = "") -> tuple[str, str]:
             "the model failed for a category that it was not fitted on",
             "Fit its encoder with handle_unknown='ignore', or 'use_encoded_value' for an "
             f"OrdinalEncoder. To see the category, run: tondo logs{option}",
+        )
+    if isinstance(error, CodeFailed):
+        return (
+            "the model's own code failed for this request",
+            f"Check for missing or extreme values. To see its error, run: tondo logs{option}",
         )
     return "the request failed with an internal error", f"Run: tondo logs{option}"
 

@@ -387,3 +387,15 @@ def test_a_run_reports_biased_probabilities_and_a_new_tensor_layout(tmp_path):
     for text in ("Its probabilities average", "/v2 clients"):
         assert text in remarks
         assert text not in " ".join(champion.remarks)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("shift", [0, 30])
+def test_a_run_reports_a_label_that_has_shifted(tmp_path, shift):
+    """The model still beats every constant that could have been known."""
+    rows = flights_frame()
+    label = rows["leg__distance"].to_numpy() / 40 + shift * (np.arange(2_000) >= 1_600)
+    pq.write_table(rows.set_column(2, "__label", pa.array(label)), tmp_path / "rows.parquet")
+    frame = TrainingFrame(flights_plan(), (tmp_path / "rows.parquet",), {})
+    result = trained(tmp_path / "run", frame, flights_model(answer="value", metric="rmse"))
+    assert ("may have shifted" in " ".join(result.remarks)) == bool(shift)
