@@ -208,3 +208,31 @@ def test_a_random_split_prefers_columns_without_gaps(tmp_path):
     orders = _orders()[["amount", "returned"]].assign(weight=np.random.default_rng(2).random(600))
     orders.loc[:2, "weight"] = None
     assert "Not learned from" not in _init(tmp_path, orders=orders)
+
+
+@pytest.mark.parametrize("table", ["orders", "export"])
+def test_corrected_rows_are_reported_and_keep_the_time_split(tmp_path, table):
+    """They have the time of the rows that they correct."""
+    orders = _orders().assign(order_id=range(1_000, 1_600))
+    output = _init(tmp_path, **{table: pd.concat([orders, orders[::20].assign(amount=1.5)])})
+    assert "30 of 630 rows have the order_id and ordered_at of another row" in output
+    assert "TimeSplit" in (tmp_path / "p/models/returned/model.py").read_text()
+
+
+def test_a_total_is_found_by_its_sum(tmp_path):
+    """Whatever it is called."""
+    orders = _orders().assign(area=["Asia", "Europe", "Africa", "World"] * 150)
+    assert "'World'" not in _init(tmp_path / "before", orders=orders)
+    orders.loc[3::4, "amount"] = orders.amount.to_numpy().reshape(-1, 4)[:, :3].sum(axis=1)
+    assert "area is 'World' in 150 of its rows" in _init(tmp_path / "after", orders=orders)
+
+
+def test_versions_with_two_keys_are_linked_by_both(tmp_path):
+    """By one alone, a feature would be the price in an arbitrary store."""
+    random, starts = np.random.default_rng(3), pd.to_datetime(["2019-01-01", "2020-05-17"])
+    keys = {"store_id": range(1, 5), "product_id": range(1, 21)}
+    index = pd.MultiIndex.from_product([*keys.values(), starts], names=[*keys, "valid_from"])
+    prices = index.to_frame(index=False).assign(price=random.random(160))
+    prices["valid_to"] = prices.groupby([*keys]).valid_from.shift(-1)
+    orders = _orders().assign(**{name: random.choice(ids, 600) for name, ids in keys.items()})
+    assert _init(tmp_path, orders=orders, prices=prices).count("from prices, as of") == 1

@@ -190,6 +190,8 @@ def choose(
     histories = [*_own_histories(main, time, own, quantities), *related.histories]
     histories = [with_steady_windows(history, main, time, lag) for history in histories]
     by, split_notes = _split(main, outcome, time, subject)
+    if time and by and not guidance.key and _has_one_time(main, by, time):
+        by, split_notes = [], []  # a split by time keeps such rows together too
     views: list[History | Facts] = [*histories, *facts]
     keys = {column for view in views for column in view.columns}
     # Facts stand in for an id with many values, but may say little about a channel or a country.
@@ -365,6 +367,12 @@ def _split(
             "periods. If it has one, add --time COLUMN."
         )
     return subject.key, notes
+
+
+def _has_one_time(main: Table, key: Sequence[str], time: str) -> bool:
+    """Whether the rows of each group are simultaneous, as the lines of an order are."""
+    is_finer = count_groups(key_codes(main, [*key, time])) > count_groups(key_codes(main, key))
+    return not is_finer and main.columns[time].distinct >= _MANY_VALUES
 
 
 def _without_group_names(

@@ -123,6 +123,8 @@ def _useless(table: Table, column: Column, time: str) -> str:
     if is_row_id(column) or (column.dtype == "str" and column.distinct > column.known // 2):
         if column.distinct >= 0.98 * table.rows:
             return "it is unique in nearly every row"
+        if column.known < _OFTEN * table.rows:
+            return f"it is empty in all but {column.known:,} of {table.rows:,} rows"
         return f"it has too many different values: {column.distinct:,} in {column.known:,} cells"
     return ""
 

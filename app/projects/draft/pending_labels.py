@@ -18,12 +18,12 @@ _EXPECTED = 20
 
 def pending_label_notes(choices: Choices) -> Iterator[str]:
     """Warnings for classes that only the newest rows have, or that all of the newest rows have."""
-    if not choices.time or choices.outcome.answer not in ("classes", "probability"):
+    if not choices.time:
         return
     label = choices.outcome.column
     times = choices.main.columns[choices.time].values.cast(pa.int64())
     rows = pa.table({"label": label.values, "time": times}).drop_null()
-    if choices.outcome.answer == "probability":
+    if choices.outcome.answer != "classes":
         yield from _uniform_end_notes(label.name, rows.sort_by([("time", "descending")]))
         return
     classes = rows.group_by("label").aggregate([("time", "min"), ("time", "count")])

@@ -28,6 +28,7 @@ from tondo.app.projects.draft.overlaps import without_overlap
 from tondo.app.projects.draft.pending_labels import pending_label_notes
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
 from tondo.app.projects.draft.restarting_ids import with_ids_per_file
+from tondo.app.projects.draft.revised_rows import revised_row_notes
 from tondo.app.projects.draft.row_counts import gap_note, incomplete_row_notes
 from tondo.app.projects.draft.sentinels import early_time_notes, sentinel_notes
 from tondo.app.projects.draft.source_text import word
@@ -129,6 +130,7 @@ def draft_project(
     for table in script.inputs:
         (folder / RAW).mkdir(exist_ok=True)
         table.copy_to(folder / RAW)
+    used = [table for table in tables if table.name not in choices.unused]
     lines = [
         *_decided(choices),
         *(() if answer else answer_notes(choices.outcome)),
@@ -136,8 +138,9 @@ def draft_project(
         *_incomplete_rows(choices),
         *file_notes,
         *_unread(tables),
-        *(note for t in tables if t.name not in choices.unused for note in total_notes(t)),
+        *(note for t in used for note in total_notes(t)),
         *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
+        *(note for t in used for note in revised_row_notes(t, is_main=t.name == main.name)),
         *dominant_key_notes(choices),
         *(n for table, at in _event_tables(choices) for n in early_time_notes(table, at)),
         *future_notes(choices.sources().values()),

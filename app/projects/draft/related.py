@@ -378,6 +378,11 @@ class Related:
         self._require_earlier(rows >= 0, table, join, validity.start)
         reasons = dict.fromkeys(validity.revealing, "it is only known when the period has ended")
         for name, column in table.columns.items():
+            if name in reasons and column.dtype != "time":
+                reasons[name] = (
+                    "it shows whether the period has ended. If it is known from its start, add "
+                    f"--keep {self._screening.label(table.name, name)}"
+                )
             if column.dtype == "time" and self._later_share(take(column, rows)) > _FEW:
                 reasons.setdefault(name, f"it is often later than {self._time}")
         self._add_facts(table, join, validity.start, rows, reasons)

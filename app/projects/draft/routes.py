@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from tondo.app.projects.draft.event_times import event_time, is_update_time
+from tondo.app.projects.draft.event_times import event_time, find_validity, is_update_time
 from tondo.app.projects.draft.guidance import ColumnName
 from tondo.app.projects.draft.ids import is_named_id, is_row_id
 from tondo.app.projects.draft.key_names import says_id, subject
@@ -167,7 +167,9 @@ def _joins(table: Table, other: Table, links: Links) -> list[Join]:
         matches = matching_rows(columns_of(table, ours), columns_of(other, theirs)) >= 0
         if groups > finest and matches.mean() > _MOSTLY:
             is_timed = time_of_events(other) and not is_unique(other, theirs)
-            return [Join(ours, theirs), *(singles if is_timed else [])]
+            # A version holds for its whole key, whereas events also count for each part of it.
+            has_events = is_timed and not find_validity(other, theirs)
+            return [Join(ours, theirs), *(singles if has_events else [])]
     own = [join for join in singles if is_unique(table, join.columns)]
     # Without times, the lines of a customer's other orders would include the future.
     return own if own and not time_of_events(other) else singles

@@ -7,16 +7,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.projects.draft.measures import is_number, numbers
+from tondo.app.projects.draft.measures import group_codes, is_number, numbers
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.reading.subtotals import subtotal_rows
 
 _TOTAL = r"(?i)^\s*((grand |sub[ -]?)?totals?|summe|gesamt|zwischensumme):?\s*$"
 _MAY_BE_TOTAL = r"(?i)\b((sub)?totals?|all|overall|sum|summe|gesamt|zwischensumme)\b"
 """Ordinary values have these words too, so they only count if the numbers add up."""
+_FEWEST_ROWS, _ROUNDING = 5, 0.001
 
 
 def total_notes(table: Table) -> Iterator[str]:
@@ -40,6 +42,26 @@ def _note(table: Table, column: Column) -> str:
             f"{_described(table, column, labeled[0])}. Such rows count as records: if they are "
             "totals, remove them from the file."
         )
+    return _unlabeled_note(table, column)
+
+
+def _unlabeled_note(table: Table, column: Column) -> str:
+    """A note for a value such as World or store 0, whose rows are the sum of all others."""
+    if not 2 < column.distinct <= column.known / _FEWEST_ROWS:
+        return ""
+    codes = group_codes([column.values]) + 1
+    sizes = np.bincount(codes)
+    for quantity in filter(is_number, table.columns.values()):
+        if quantity.name == column.name or quantity.distinct < 2 * _FEWEST_ROWS:
+            continue
+        sums = np.bincount(codes, np.nan_to_num(numbers(quantity), posinf=0, neginf=0))
+        largest = int(sums.argmax())
+        is_half = abs(sums.sum() - 2 * sums[largest]) < _ROUNDING * sums[largest]
+        if is_half and _FEWEST_ROWS <= sizes[largest] <= 0.35 * table.rows:
+            return (
+                f"Check: {_described(table, column, pa.array(codes == largest))}, with the same "
+                f"sum of {quantity.name} as all other rows. If they are totals, remove them."
+            )
     return ""
 
 
