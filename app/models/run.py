@@ -62,6 +62,7 @@ from tondo.training.gallery import Gallery, ModelVersion, aliases_of
 from tondo.training.label_change import Label, label_change
 from tondo.training.learnable_rows import check_left_out, with_fixed_split
 from tondo.training.learned_rows import learned_rows
+from tondo.training.narrowed_rows import narrowed_row_remarks
 from tondo.training.package import load_package
 from tondo.training.package.mlflow import unpacked
 from tondo.training.parameters import check_parameters
@@ -224,12 +225,15 @@ class Run:
         plan, lake = inputs.plans[self.model.service], self.platform.lake()
         folder = self.platform.home.training_sets / frame.record["id"]
         joined, snapshots = load_training_set(folder), frame.record["snapshots"]
+        learned = None if self.request.is_trial else inputs.champion_learned
+        earlier = learned.training_set if learned else None
         return [
             *bad_value_remarks(plan, read_bad_values(folder), joined.rows),
             *expired_join_remarks(self.platform, plan, joined.spine, joined.time_column, snapshots),
             *model_constant_remarks(self.model, plan, lake, folder),
             *stored_remarks((each.view for each in plan.views), lake, snapshots),
             *self._spine_remarks(plan),
+            *(narrowed_row_remarks(Path(earlier.folder), folder) if earlier else ()),
         ]
 
     def _spine_remarks(self, plan: ServicePlan) -> Iterator[str]:

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
+from functools import cache, partial
 from typing import Any
 
 import numpy as np
@@ -28,11 +29,12 @@ from tondo.app.control.retraining import (
 )
 from tondo.app.control.selecting import Home, homes_of, selects
 from tondo.app.control.specs import DRIFT, MonitorSpec, RuleSpec
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, NotFound
 from tondo.app.models.model_files import model_file, own_model
 from tondo.app.models.training_quota import TrainingQuotas
 from tondo.app.monitoring.calendar_columns import calendar_columns
 from tondo.app.monitoring.freshness import Freshness, freshness_of
+from tondo.app.monitoring.indirect_texts import compare_texts, indirect_texts
 from tondo.app.monitoring.segments import reference_rows, segment_histograms
 from tondo.app.monitoring.served_rows import inputs_seen, served_rows
 from tondo.app.monitoring.watched_version import watched_version
@@ -175,6 +177,10 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
             version, others = watched_version(catalog, gallery, resource)
     package = load_package(platform.artifacts().path(version.digest), version.digest)
     advance("read", 0, 2)
+    texts = [name for name in indirect_texts(package) if _is_watched(name, spec)]
+    if texts:  # they get a report of their own, and the two share the rate of false alarms
+        spec = spec.model_copy(update={"alpha": spec.alpha / 2})
+    read = cache(partial(_rows, platform, package, version.version, spec, window))
     is_counted = spec.rows == "served" and not spec.segment
     seen: Seen | None = None
     missing, report = "", None
@@ -186,7 +192,7 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
     if seen is not None and report is not None:
         rows, covered = seen.rows, (seen.start, seen.end)
     else:
-        (table, time), learned = _rows(platform, package, version.version, spec, window), None
+        (table, time), learned = read(), None
         rows, covered = table.num_rows, window
         if is_counted:
             others.append("read from the prediction log, which leaves out /v2 requests")
@@ -202,6 +208,12 @@ def check_drift(platform: Platform, monitor: str, window: Window, advance: Advan
         freshness = tuple(freshness_of(platform.lake(), sources, window[1], spec.freshness))
     advance("done", 2, 2)
     left_out = others if spec.rows == "served" else []
+    if texts and rows:
+        try:
+            training_set = platform.home.training_sets / version.lineage.training_set
+            report = report.merge(compare_texts(texts, training_set, read()[0], _policy(spec)))
+        except NotFound as error:
+            left_out.append(f"{_some(texts)} could not be compared: {error.what}")
     if calendar and rows:
         left_out.append(f"the rows span too short a time to compare {_some(calendar)}")
     if report.score_failure:
@@ -299,8 +311,12 @@ def _reference(
     """The histograms of the training data that a monitor compares with."""
     baseline = package.baseline()
     bins = {**baseline.features, **{score_name(n): b for n, b in baseline.scores.items()}}
-    names = chosen_columns(spec.columns, bins)
-    return {name: histogram_in(bins[name]) for name in names if name not in without}
+    names = chosen_columns(spec.columns, [*bins, *indirect_texts(package)])
+    return {n: histogram_in(bins[n]) for n in names if n in bins and n not in without}
+
+
+def _is_watched(name: str, spec: MonitorSpec) -> bool:
+    return any(_matches(name, _column_name(pattern)) for pattern in spec.columns)
 
 
 def _policy(spec: MonitorSpec) -> DriftPolicy:

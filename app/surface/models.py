@@ -207,6 +207,8 @@ def compare(
         place = next(row for row in rows if row["metric"] == f"test.{measured['metric']}")
         place |= {name: measured[name] for name in ("low", "high")}
         columns["95 %"] = _interval
+        if not measured["low"] <= (place["difference"] or 0) <= measured["high"]:
+            note("The metrics are from different rows; only the interval is from the same ones.")
         note(_difference_text(measured))
     show_list(rows, columns, output, none="Neither version has a metric.")
 

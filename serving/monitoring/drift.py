@@ -224,6 +224,11 @@ class DriftReport:
         """The features that drifted, largest PSI first."""
         return tuple(feature for feature in self.features if feature.drifted)
 
+    def merge(self, other: DriftReport) -> DriftReport:
+        """This report with the comparisons of other features."""
+        features = sorted((*self.features, *other.features), key=lambda feature: -feature.psi)
+        return replace(self, features=tuple(features), skipped=(*self.skipped, *other.skipped))
+
 
 def check(
     baseline: Mapping[str, Histogram],

@@ -149,7 +149,7 @@ def _repeats(train: pa.Table | None, name: str, most_categories: int) -> bool:
     if train is None:
         return False
     values = _column(train, name).drop_null()
-    known = pc.is_in(values, pa.array(_categories(values, most_categories), pa.string()))
+    known = pc.is_in(values, pa.array(frequent_texts(values, most_categories), pa.string()))
     return 2 * (pc.sum(known).as_py() or 0) > len(values)
 
 
@@ -274,7 +274,7 @@ def _columns(
         categories = None
         if dtype == TEXT:
             texts = None if train is None else computed(expr, schema, train)
-            categories = () if texts is None else _categories(texts, most_categories)
+            categories = () if texts is None else frequent_texts(texts, most_categories)
         if length != 0 or rows is None:
             matrix.append(MatrixColumn(name, expr, length, categories))
     return tuple(matrix)
@@ -287,7 +287,7 @@ def computed(expr: Expr, schema: Mapping[str, DType], rows: pa.Table) -> pa.Arra
     return compile_columns(expr, schema)(arrays, time).values
 
 
-def _categories(values: pa.Array, most: int) -> tuple[str, ...]:
+def frequent_texts(values: pa.Array, most: int) -> tuple[str, ...]:
     """The texts that occur repeatedly, the most frequent first."""
     counts = pc.value_counts(values.drop_null())
     pairs = zip(counts.field("counts").to_pylist(), counts.field("values").to_pylist(), strict=True)

@@ -1,0 +1,53 @@
+"""Compares the text columns that a model reads only through an expression, such as ``fill_null``.
+
+A package has no histogram of these, so their reference comes from the training set.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.app.errors import NotFound
+from tondo.features.offline.splits import EntitySplit, rows_of
+from tondo.features.offline.training_set import load_training_set
+from tondo.serving.monitoring import DriftPolicy, DriftReport, check
+from tondo.serving.monitoring.input_counts import histogram_in
+from tondo.training.package import Package
+from tondo.training.package.baseline import text_bins, text_codes
+from tondo.training.package.columns import MOST_CATEGORIES, TEXT, frequent_texts
+
+
+def indirect_texts(package: Package) -> list[str]:
+    """Their names. Free text for a tokenizer is not among them, as it has no categories."""
+    columns = (column for column in package.manifest.columns if not column.tokenizer)
+    read = {name for column in columns for name in column.expr.names()}
+    read -= package.baseline().features.keys()
+    return [out.column for out in package.plan.outputs if out.column in read and out.dtype == TEXT]
+
+
+def compare_texts(
+    names: Sequence[str], training_set: Path, rows: pa.Table, policy: DriftPolicy
+) -> DriftReport:
+    """Compares some columns with the training rows. Raises NotFound if those are gone."""
+    learned = _training_rows(training_set, names)
+    references, windows = {}, {}
+    for name in names:
+        categories = frequent_texts(learned[name], MOST_CATEGORIES)
+        references[name] = histogram_in(text_bins(learned[name], categories))
+        windows[name] = references[name].count(text_codes(rows[name], categories))
+    return check(references, windows, policy)
+
+
+def _training_rows(folder: Path, names: Sequence[str]) -> pa.Table:
+    try:
+        recorded = load_training_set(folder)
+        split, time = recorded.splits["train"], recorded.time_column
+        by = split.columns if isinstance(split, EntitySplit) else ()
+        rows = pq.read_table(recorded.path, columns=sorted({*names, time, *by}))
+    except (FileNotFoundError, KeyError, NotFound) as error:
+        raise NotFound("the training rows are gone", "Train the model again.") from error
+    return rows_of(rows, time, split)

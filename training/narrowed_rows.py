@@ -1,0 +1,44 @@
+"""Notices when a version leaves out rows that the champion had, as with a new ``where``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from tondo.features.errors import DamagedData, NotFound
+from tondo.features.offline.training_set import load_training_set
+from tondo.training.learned_rows import identities, identity_columns
+
+_NOTABLE = 0.005
+"""A smaller share of missing rows is put down to corrections and erasures."""
+
+
+def narrowed_row_remarks(champion_set: Path, candidate_set: Path) -> Iterator[str]:
+    """A remark if the candidate has fewer rows from the period that both training sets cover."""
+    try:
+        sets = [load_training_set(folder) for folder in (champion_set, candidate_set)]
+        before, after = (pq.read_table(each.spine) for each in sets)
+    except (NotFound, DamagedData, OSError, pa.ArrowInvalid):
+        return
+    columns, time = identity_columns(before, after), sets[0].time_column
+    if time in columns:
+        before, after = _within(before, after, time), _within(after, before, time)
+    missing = before.num_rows - after.num_rows
+    if columns:  # new rows may make up for the number
+        is_kept = pc.is_in(identities(before, columns), identities(after, columns))
+        missing = max(missing, before.num_rows - (pc.sum(is_kept).as_py() or 0))
+    if missing > _NOTABLE * before.num_rows:
+        yield (
+            f"It lacks {missing:,} of the {before.num_rows:,} rows that the champion had from the "
+            "same period. If where= excludes them, its score and the gates say nothing about such "
+            "rows, and it may do far worse on them."
+        )
+
+
+def _within(rows: pa.Table, others: pa.Table, time: str) -> pa.Table:
+    ends = pc.min_max(others[time])
+    return rows.filter((pc.field(time) >= ends["min"]) & (pc.field(time) <= ends["max"]))
