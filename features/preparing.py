@@ -13,13 +13,13 @@ import pyarrow as pa
 
 from tondo.features.boundary import boundary
 from tondo.features.dtypes import dtype_of, to_arrow
-from tondo.features.errors import BadInput
+from tondo.features.errors import BadInput, TondoError
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.spelled_dates import month_number
 from tondo.features.reading.table import TypedRows
 
-__all__ = ["month_number", "read_table"]
+__all__ = ["TondoError", "month_number", "read_table"]
 
 
 @boundary

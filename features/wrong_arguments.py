@@ -64,8 +64,8 @@ def _expected(value: Any, annotation: str) -> str:
         return ""
     if not isinstance(value, tuple(_TYPES[name][0] for name in names)):
         return " or ".join(_TYPES[name][1] for name in names)
-    is_collection = isinstance(value, bytes | dict | list | set | tuple)
-    if is_collection and not all(isinstance(item, str) for item in value):
+    items = value if isinstance(value, bytes | dict | list | set | tuple) else ()
+    if not all(isinstance(item, str) for item in items):
         if "Iterable[str]" in annotation:
             return "a list of strings"
         if "Mapping[str" in annotation:

@@ -17,7 +17,7 @@ from tondo.features.durations import DAY, HOUR
 
 def calendar_features(table: Table, time: str) -> dict[str, str]:
     """The parts of the column ``time`` that repeat within the data, as expressions by name."""
-    zone = table.format.zone or "UTC"
+    zone = table.local_zone or table.format.zone or "UTC"
     instants = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
     local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
     local = local[is_plausible(local)]
@@ -35,7 +35,9 @@ def repeats_part(table: Table, time: str, part: str) -> bool:
     """Whether the column that is named like a calendar feature determines that feature."""
     if part not in table.columns:
         return False
-    instants = table.columns[time].values.cast(pa.timestamp("us", table.format.zone or "UTC"))
+    instants = table.columns[time].values.cast(
+        pa.timestamp("us", table.local_zone or table.format.zone or "UTC")
+    )
     values = {"weekday": pc.day_of_week, "hour": pc.hour, "month": pc.month}[part](instants)
     column = table.columns[part]
     return column.is_key and count_groups(group_codes([column.values, values])) <= column.distinct
@@ -48,5 +50,5 @@ def calendar_notes(table: Table, time: str) -> Iterator[str]:
             return
         yield (
             f"Calendar features ({parts}) use UTC. For local time, add --times with your time "
-            "zone, such as --times Europe/Berlin."
+            "zone, such as --times Europe/Berlin. Times without an offset are then read as local."
         )

@@ -209,18 +209,35 @@ def _linked_history(history: History, margin: str, *, is_own: bool) -> Iterator[
 def _facts(facts: Facts) -> Iterator[Feature]:
     if not facts.features:
         yield "is_listed", f"f.last({_column(facts.keys[0])}.is_not_null())"
+    has_versions = bool(facts.time) and not is_unique(facts.table, facts.keys)
     for name in facts.features:
-        if facts.table.columns[name].dtype == "time":
-            yield from _days_since(name, name)
-        elif facts.table.columns[name].dtype.startswith("list"):
-            yield f"{name}_length", f"f.last({_column(name)}.length())"
+        column = facts.table.columns[name]
+        feature, value = name, _value(name, facts.categories)
+        if column.dtype.startswith("list"):
+            feature, value = f"{name}_length", f"{_column(name)}.length()"
+        if has_versions and column.values.null_count:
+            yield from _current_value(feature, value)
         else:
-            yield name, f"f.last({_value(name, facts.categories)})"
+            yield feature, f"f.last({value})"
+        if column.dtype == "time":
+            yield _age(name)
+
+
+def _current_value(name: str, value: str) -> Iterator[Feature]:
+    """``last`` alone would skip a blank, and return the value of an expired version."""
+    latest, is_set = word(f"{name}_last_set"), word(f"{name}_is_set")
+    yield latest, f"f.last({value})"
+    yield is_set, f"f.last({value}.is_not_null())"
+    yield name, f'f.when(f.ref("{is_set}")).then(f.ref("{latest}")).otherwise(None)'
 
 
 def _days_since(time: str, name: str) -> Iterator[Feature]:
     yield name, f"f.last({_column(time)})"
-    yield f"days_since_{name}", f'(f.query_time() - f.ref("{word(name)}")) / f.days(1)'
+    yield _age(name)
+
+
+def _age(name: str) -> Feature:
+    return f"days_since_{name}", f'(f.query_time() - f.ref("{word(name)}")) / f.days(1)'
 
 
 def _request(choices: Choices, name: str) -> str:

@@ -55,9 +55,11 @@ class PrepareFile:
         self._originals = {table.name: table for table in originals}
         self._variables: dict[Steps, str] = {}
         self._lines: list[str] = []
-        self._called: set[str] = set()
+        self._called = {"check_files"}
         results = [f"{literal(table.name)}: {self._variable(table.steps)}" for table in prepared]
         self._lines.append(_enclose("return {", results, "}"))
+        names = _list("tables", [*dict.fromkeys(table.name for table in self.inputs)])
+        self._lines.insert(0, _enclose("check_files(", ["folder", names], ")"))
         if self._called & {"look_up", "drop_later"}:
             self._called.add("matching_rows")
         if "read_each" in self._called:
@@ -170,7 +172,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.features.preparing import {months}read_table
+from tondo.features.preparing import TondoError, {months}read_table
 
 PROJECT = Path(__file__).parent
 
@@ -185,7 +187,10 @@ def prepare(folder: Path) -> dict[str, pa.Table]:
 if __name__ == "__main__":
     source = Path(sys.argv[1]) if sys.argv[1:] else PROJECT / "raw"
     target = Path(sys.argv[2]) if sys.argv[2:] else PROJECT / "data"
-    tables = prepare(source)
+    try:
+        tables = prepare(source)
+    except TondoError as error:
+        sys.exit(f"Error: {{error}}")
     target.mkdir(parents=True, exist_ok=True)
     for name, table in tables.items():
         pq.write_table(table, target / f"{{name}}.parquet")

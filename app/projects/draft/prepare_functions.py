@@ -12,6 +12,18 @@ import pyarrow.compute as pc
 from tondo.features.preparing import month_number, read_table
 
 
+def check_files(folder: Path, tables: list[str]) -> None:
+    """Names the files that are not read, and stops at one such as orders_2025-02.csv."""
+    for path in sorted(folder.glob("[!._~]*")):
+        stem = path.name.partition(".")[0]
+        if stem in tables:
+            continue
+        name = "_".join("".join(c if c.isalpha() else " " for c in stem).casefold().split())
+        if name in tables:
+            raise SystemExit(f"{path} would not be read. Move it into the folder {folder / name}.")
+        print(f"Not read: {path}, which is not named {' or '.join(tables)}.")
+
+
 def read(folder: Path, name: str, schema: dict[str, Any], **options: Any) -> pa.Table:
     """Reads the file NAME.csv (or another format), or the folder NAME."""
     paths = sorted([*folder.glob(f"{name}.*"), *folder.glob(name)])
@@ -189,10 +201,9 @@ def add_period_end(table: pa.Table, column: str, start: str, period: str, zone: 
 def matching_rows(table: pa.Table, other: pa.Table, on: dict[str, str]) -> pa.Table:
     """For each row of `table`, the row of `other` with the same key; nulls if there is none."""
     keys = [f"key{number}" for number in range(len(on))]
-    left = pa.table([*(table[n] for n in on), pa.array(range(len(table)))], [*keys, "row"])
-    right = pa.table(
-        [*(other[n] for n in on.values()), pa.array(range(len(other)))], [*keys, "match"]
-    )
+    rows, matches = (pa.array(range(len(each)), pa.int64()) for each in (table, other))
+    left = pa.table([*(table[n] for n in on), rows], [*keys, "row"])
+    right = pa.table([*(other[n] for n in on.values()), matches], [*keys, "match"])
     pairs = left.join(right, keys, join_type="left outer").sort_by("row")
     if len(pairs) > len(table):
         raise SystemExit(f"Several rows have the same {' and '.join(on.values())}. Keep only one.")

@@ -218,7 +218,7 @@ def _decided(choices: Choices) -> Iterator[str]:
     for name, changes in choices.prepared.items():
         yield f"Prepared: data/{name}.parquet {', and '.join(changes)}."
     if choices.prepared:
-        yield f"To prepare later data, put it into {RAW}/ and run: python prepare.py"
+        yield f"To prepare later data, add its files to {RAW}/TABLE/ and run: python prepare.py"
     for name, why in choices.left_out.items():
         yield f"Left out: {name}, because {why}."
     for name, why in choices.unused.items():

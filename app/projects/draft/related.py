@@ -58,6 +58,7 @@ from tondo.app.projects.draft.snapshots import changes_with_outcome, stamped_per
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.app.projects.draft.time_option import TimeChoice
 from tondo.app.projects.draft.time_parts import is_calendar_part
+from tondo.app.projects.draft.version_conflicts import version_conflict_notes
 from tondo.app.projects.draft.views import Facts, History, fitting_windows, usual_window
 from tondo.features.durations import DAY
 from tondo.training.leaks import TOO_GOOD
@@ -386,6 +387,8 @@ class Related:
             if column.dtype == "time" and self._later_share(take(column, rows)) > _FEW:
                 reasons.setdefault(name, f"it is often later than {self._time}")
         self._add_facts(table, join, validity.start, rows, reasons)
+        for note in version_conflict_notes(table, join.other_columns, validity):
+            self._screening.note(note)
         if validity.has_gaps:
             self._screening.note(
                 f"Some periods of {table.name} end before the next begins; their values are used "

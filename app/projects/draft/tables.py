@@ -35,6 +35,7 @@ from tondo.app.projects.draft.table_files import TableFiles, table_files
 from tondo.app.projects.draft.time_columns import are_years
 from tondo.app.projects.draft.unread_input import unread_part_notes
 from tondo.app.projects.draft.unread_times import UnreadTime
+from tondo.app.projects.draft.utc_columns import with_utc_columns
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn, Remarks, Unclear
 from tondo.features.reading.files import DataFile, is_partition
@@ -94,6 +95,7 @@ class Table:
     times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
     the user what was decided while reading, such as leaving out a row of totals.
     ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
+    ``local_zone`` is the time zone that the user named, if any.
     ``changes`` says what was added to it before its links were followed. ``file_rows`` has the
     number of rows from each of the ``files``. ``scientific`` names a cell such as 4.1E+12 for each
     column of floats that has one.
@@ -109,6 +111,7 @@ class Table:
     notes: Sequence[str] = ()
     files: Sequence[Path] = ()
     unread_times: Sequence[UnreadTime] = ()
+    local_zone: str = ""
     steps: Steps = ()
     changes: Sequence[str] = ()
     file_rows: Sequence[int] = ()
@@ -195,9 +198,12 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     require_one_encoding(raws, format.encoding)
     inferred = table_types(raws, format, is_time, is_outcome)
     findings, notes = inferred.findings, inferred.notes
+    times = [name for name, finding in findings.items() if finding.dtype == "time"]
+    reading, zone_notes = with_utc_columns(group.name, times, inferred.format)
+    notes += zone_notes
     optional, scientific = [], {}
     for raw in raws:
-        notes += spelling_notes(raw, findings[raw.name], format.zone or "UTC")
+        notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
         notes += damaged_code_notes(raw, findings[raw.name])
         if findings[raw.name].dtype == "float" and (cell := first_cell(raw, SCIENTIFIC)):
             scientific[raw.name] = cell
@@ -210,7 +216,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
                 optional.append(raw.name)
                 more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
                 notes.append(f"{raw.name} is empty for {lacking[0].name}{more}: no such column.")
-    by_file, final, remarks = _typed(files, findings, inferred.format, optional)
+    by_file, final, remarks = _typed(files, findings, reading, optional)
     rows = pa.concat_tables(by_file.values())
     notes += range_notes(by_file)
     for file in (file for file in files if file.path in by_file):
@@ -232,7 +238,8 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
         },
         left_out={name: finding.why for name, finding in findings.items() if not finding.dtype},
         format=final,
-        zone="" if final.times == format.times else "UTC",
+        zone="" if final.times == reading.times else "UTC",
+        local_zone=format.zone or "",
         headers={raw.name: raw.header for raw in raws},
         notes=notes,
         files=[file.path for file in files],

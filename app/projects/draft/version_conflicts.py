@@ -1,0 +1,32 @@
+"""Points out validity periods for which the latest version that has begun is not the valid one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from tondo.app.projects.draft.event_times import Validity
+from tondo.app.projects.draft.measures import key_codes, numbers
+from tondo.app.projects.draft.tables import Table
+
+
+def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) -> Iterator[str]:
+    """Warnings for versions that begin together, and for those within an earlier one."""
+    codes, starts = key_codes(table, keys), numbers(table.columns[period.start])
+    ends = np.nan_to_num(numbers(table.columns[period.end]), nan=np.inf)
+    order = np.lexsort((starts, codes))
+    before, after = order[:-1], order[1:]
+    is_pair = (codes[before] == codes[after]) & (codes[after] >= 0)
+    is_tied = is_pair & (starts[before] == starts[after])
+    if count := int(is_tied.sum()):
+        yield (
+            f"Check: {count:,} of the versions in {table.name} have the {' and '.join(keys)} and "
+            f"{period.start} of another. Features then take the larger value, even a superseded "
+            "one: keep only the valid version in the file."
+        )
+    if count := int((is_pair & ~is_tied & (ends[after] < ends[before])).sum()):
+        yield (
+            f"Check: {count:,} of the versions in {table.name} end within an earlier one, but "
+            "features keep their values. Add a row that begins when the earlier one holds again."
+        )

@@ -1,0 +1,79 @@
+"""Drafted projects read versions, times in UTC and later files as their authors mean them."""
+
+import subprocess
+import sys
+
+import numpy as np
+import pandas as pd
+import pytest
+
+import tondo
+from tests.unit.test_app_draft_doubts import _init, _orders
+from tondo.app.projects.draft.project import draft_project
+from tondo.features.reading.format import Format
+
+
+def versions(start, end, seed=0):
+    """A contract for each customer; a third of them have no discount."""
+    discounts = np.random.default_rng(seed).choice([0.1, 0.25, np.nan], 59)
+    period = {"valid_from": pd.Timestamp(start), "valid_to": pd.Timestamp(end)}
+    return pd.DataFrame({"customer_id": range(1, 60), **period, "discount": discounts})
+
+
+def joined(folder, orders, time):
+    """The features of the orders in the drafted project."""
+    store = tondo.open(folder / "home")
+    store.apply(folder / "p")
+    for file in (folder / "p/data").iterdir():
+        store.ingest(file.stem, file)
+    return store.join(orders, "returned_inputs", time=time, times="UTC").to_pandas()
+
+
+def test_a_blank_replaces_the_value_of_an_expired_version(tmp_path):
+    """As in a merge_asof."""
+    contracts = pd.concat([versions("2019", "2020-06"), versions("2020-06", "2099", seed=1)])
+    orders = _orders()
+    assert "of the versions" not in _init(tmp_path, orders=orders, contracts=contracts)
+    contracts["ordered_at"] = contracts.valid_from.astype(orders.ordered_at.dtype)
+    expected = pd.merge_asof(orders, contracts, on="ordered_at", by="customer_id").discount
+    actual = joined(tmp_path, orders, "ordered_at").customer_facts__discount
+    np.testing.assert_array_equal(actual, expected)
+
+
+@pytest.mark.parametrize(
+    ("start", "warning"), [("2019", "valid_from of another"), ("2020-03", "within an earlier one")]
+)
+def test_conflicting_versions_are_reported(tmp_path, start, warning):
+    """The latest one that has begun is then not the valid one."""
+    contracts = pd.concat([versions("2019", "2099"), versions(start, "2020-04", seed=1)])
+    assert warning in _init(tmp_path, orders=_orders(), contracts=contracts)
+
+
+def test_a_column_in_utc_is_converted_to_local_time(tmp_path):
+    """Its values are not taken for local times."""
+    orders = _orders().rename(columns={"ordered_at": "ordered_at_utc"})
+    orders.to_csv(file := tmp_path / "orders.csv", index=False)
+    draft_project(tmp_path / "p", "p", [file], "returned", format=Format(times="Asia/Tokyo"))
+    assert 'times="UTC"' in (tmp_path / "p/definitions.py").read_text()
+    hours = joined(tmp_path, orders, "ordered_at_utc").this_returned__hour
+    np.testing.assert_array_equal(hours, (orders.ordered_at_utc.dt.hour + 9) % 24)
+
+
+@pytest.mark.thorough
+def test_the_script_stops_at_a_file_that_it_would_not_read(tmp_path):
+    """Its hint works, and its errors have no traceback."""
+
+    def prepare():
+        command = [sys.executable, tmp_path / "p/prepare.py"]
+        return subprocess.run(command, capture_output=True, text=True, check=False).stderr
+
+    lines = pd.DataFrame({"order_id": [*range(600)] * 2, "price": np.linspace(1, 9, 1_200)})
+    _init(tmp_path, orders=_orders().assign(order_id=range(600)), lines=lines)
+    lines[:50].to_csv(later := tmp_path / "p/raw/lines_2021-01.csv", index=False)
+    assert f"Move it into the folder {later.parent / 'lines'}." in prepare()
+    (later.parent / "lines").mkdir()
+    later = later.rename(later.parent / "lines" / later.name)
+    assert not prepare()
+    assert pd.read_parquet(tmp_path / "p/data/lines_summary.parquet")["count"].sum() == 1_250
+    later.write_text("order_id\n1\n")
+    assert prepare().startswith("Error: ")
