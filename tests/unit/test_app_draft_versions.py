@@ -1,5 +1,6 @@
 """Drafted projects read versions, times in UTC and later files as their authors mean them."""
 
+import runpy
 import subprocess
 import sys
 
@@ -10,6 +11,7 @@ import pytest
 import tondo
 from tests.unit.test_app_draft_doubts import _init, _orders
 from tondo.app.projects.draft.project import draft_project
+from tondo.features import days
 from tondo.features.reading.format import Format
 
 
@@ -77,3 +79,38 @@ def test_the_script_stops_at_a_file_that_it_would_not_read(tmp_path):
     assert pd.read_parquet(tmp_path / "p/data/lines_summary.parquet")["count"].sum() == 1_250
     later.write_text("order_id\n1\n")
     assert prepare().startswith("Error: ")
+
+
+def test_a_stored_time_zone_is_used_for_calendar_features(tmp_path):
+    """Parquet has it in the type of the column."""
+    orders = _orders()
+    orders["ordered_at"] = orders.ordered_at.dt.tz_localize("Asia/Tokyo")
+    assert "use the time in Asia/Tokyo" in _init(tmp_path, orders=orders)
+    hours = joined(tmp_path, orders, "ordered_at").this_returned__hour
+    np.testing.assert_array_equal(hours, orders.ordered_at.dt.hour)
+
+
+def test_a_sum_of_blanks_is_null(tmp_path):
+    """As in SQL, both from init and from its script."""
+    prices = np.where(np.arange(1_200) % 3, np.linspace(1, 9, 1_200), np.nan)
+    lines = pd.DataFrame({"order_id": [*range(600)] * 2, "price": prices})
+    _init(tmp_path, orders=_orders().assign(order_id=range(600)), lines=lines)
+    again = runpy.run_path(tmp_path / "p/prepare.py")["prepare"](tmp_path / "p/raw")
+    expected = lines.groupby("order_id").price.sum(min_count=1)
+    for table in (
+        pd.read_parquet(tmp_path / "p/data/lines_summary.parquet"),
+        again["lines_summary"],
+    ):
+        np.testing.assert_allclose(table["price_sum"], expected)
+
+
+def test_a_forecast_says_that_a_kept_table_is_still_lagged(tmp_path):
+    """Users expect to get the promotion of the day itself."""
+    keys = [pd.date_range("2020", periods=200), [11, 12, 13]]
+    rows = pd.MultiIndex.from_product(keys, names=["date", "store_id"]).to_frame(index=False)
+    random = np.random.default_rng(0)
+    for table, column in (("sales", "units"), ("promos", "discount")):
+        rows.assign(**{column: random.random(600)}).to_csv(tmp_path / f"{table}.csv", index=False)
+    options = {"format": Format(), "ahead": days(7), "keep": "promos"}
+    lines = draft_project(tmp_path / "p", "p", sorted(tmp_path.iterdir()), "units", **options)
+    assert "Check: despite --keep, the forecast only sees the rows of promos" in "\n".join(lines)

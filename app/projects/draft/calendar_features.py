@@ -45,7 +45,9 @@ def repeats_part(table: Table, time: str, part: str) -> bool:
 
 def calendar_notes(table: Table, time: str) -> Iterator[str]:
     """Says in which time zone the calendar features are computed, if the user named none."""
-    if time and (table.zone or table.format.zone is None):
+    if time and table.local_zone and table.local_zone != table.format.zone:
+        yield f"Calendar features use the time in {table.local_zone}."
+    elif time and (table.zone or table.format.zone is None):
         if not (parts := ", ".join(calendar_features(table, time))):
             return
         yield (

@@ -11,7 +11,7 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.draft.assumptions import column_assumptions, label_assumption
 from tondo.app.projects.draft.calendar_steps import steady_lag, step_lengths, with_steady_windows
 from tondo.app.projects.draft.effects import require_kept, require_key, require_links
-from tondo.app.projects.draft.forecast_notes import forecast_notes
+from tondo.app.projects.draft.forecast_notes import forecast_notes, lagged_table_notes
 from tondo.app.projects.draft.guidance import ColumnName, Guidance
 from tondo.app.projects.draft.horizons import Separation, named_horizon, separate
 from tondo.app.projects.draft.ids import as_key, is_category, is_named_id
@@ -200,6 +200,8 @@ def choose(
     if ahead:  # of the row itself, only what the user says is planned that early
         inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
         _note_unplanned(main, [n for n in columns if n not in inputs], ids, histories, screening)
+        for note in lagged_table_notes(main, views, screening, guidance):
+            screening.note(note)
     else:
         inputs = [*_inputs(main, columns, ids, by, keys, described, screening)]
     if not (ahead or guidance.key):

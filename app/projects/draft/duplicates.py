@@ -51,6 +51,8 @@ def without_duplicates(table: Table, guidance: Guidance) -> Table:
         # An id that was not read may tell the rows apart.
         proof, what = "", f"{what} apart from {' and '.join(unread)}, which init cannot read"
     if drops is None and not proof:
+        if unread and _are_coincidences(rows, names):
+            return table.with_note(f"{what}. All of them count.")
         if len(names) < len(table.columns) or _are_coincidences(rows, names):
             return table.with_note(_equal_rows_note(table, names, count))
         if table.is_complete:

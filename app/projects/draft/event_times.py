@@ -95,6 +95,12 @@ def is_validity_time(name: str) -> bool:
     return bool(_VALIDITY.search(name))
 
 
+def often_later(name: str, time: str) -> str:
+    """The reason for leaving out such a time. For a birth, the century is probably wrong."""
+    hint = ". If its years have two digits, write all four" if _BIRTH.search(name) else ""
+    return f"it is often later than {time}{hint}"
+
+
 def later_share(column: Column, time: Column, *, or_equal: bool = False) -> float:
     """The share of the rows with both times in which ``column`` is after ``time``."""
     delay = numbers(column) - numbers(time)

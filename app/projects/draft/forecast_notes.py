@@ -9,10 +9,13 @@ import numpy as np
 from tondo.app.projects.draft.calendar_steps import step_lengths
 from tondo.app.projects.draft.clock_changes import MARGIN, moves_with_clocks
 from tondo.app.projects.draft.future_times import is_plausible
+from tondo.app.projects.draft.guidance import Guidance
 from tondo.app.projects.draft.horizons import duration_text
 from tondo.app.projects.draft.measures import numbers
 from tondo.app.projects.draft.past import Past
+from tondo.app.projects.draft.screening import Screening
 from tondo.app.projects.draft.tables import Table
+from tondo.app.projects.draft.views import Facts, History
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
 
 
@@ -74,3 +77,17 @@ def _newest_row_notes(
 def _rounded(length: float) -> int:
     unit = next((unit for unit in (DAY, HOUR, MINUTE, SECOND) if length >= 3 * unit), 1)
     return round(length / unit) * unit
+
+
+def lagged_table_notes(
+    main: Table, views: Sequence[History | Facts], screening: Screening, guidance: Guidance
+) -> Iterator[str]:
+    """Says that a forecast does not see the planned rows of linked tables, such as promotions."""
+    kept = {table for table, _ in guidance.keep}
+    for view in (each for each in views if each.time and each.table.name != main.name):
+        name = screening.origin(view.table.name, view.keys[0])[0]
+        start = "Check: despite --keep, the" if name in kept else "The"
+        yield (
+            f"{start} forecast only sees the rows of {name} that are more than --ahead old. To use "
+            f"planned values, add them to the file of {main.name}, and name them with --keep."
+        )

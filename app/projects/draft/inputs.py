@@ -8,7 +8,7 @@ from dataclasses import replace
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.projects.draft.event_times import is_period_of, later_share
+from tondo.app.projects.draft.event_times import is_period_of, later_share, often_later
 from tondo.app.projects.draft.ids import is_row_id
 from tondo.app.projects.draft.leaks import GroupOutcomes, comes_with
 from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
@@ -105,8 +105,7 @@ def _useless(table: Table, column: Column, time: str) -> str:
         if (share := later_share(column, table.columns[time], or_equal=True)) > 0.5:
             return f"it is not before {time} in {share:.0%} of the rows that have both"
         if later_share(column, table.columns[time]) > _OFTEN:
-            hint = ". If its years have two digits, write four" if "birth" in column.name else ""
-            return f"it is often later than {time}{hint}"
+            return often_later(column.name, time)
     if not column.known:
         return "it has no values"
     if "<" in column.dtype:

@@ -245,7 +245,7 @@ def add_up(table: pa.Table, keys: list[str], totals: dict[str, tuple[str, ...]])
             values = pc.equal(table[arguments[0]], arguments[1]).cast(pa.int64())
         else:
             values = pa.repeat(1, len(table))
-        columns[f"total{number}"] = values if function == "mean" else values.fill_null(0)
+        columns[f"total{number}"] = values.fill_null(0) if function == "count" else values
         aggregates.append((f"total{number}", "mean" if function == "mean" else "sum"))
     rows = pa.table(columns).group_by(groups, use_threads=False).aggregate(aggregates)
     names = [*groups, *(f"{name}_{function}" for name, function in aggregates[1:])]

@@ -118,8 +118,9 @@ def summary(table: Table, keys: Sequence[str], names: Sequence[str]) -> Table:
     for column in columns_of(table, names):
         if is_number(column) or column.dtype == "bool":
             values = numbers(column, largest=np.inf)  # as prepare.py adds them up
-            add(f"{column.name}_sum", total(np.nan_to_num(values)), "sum", column.name)
             means = pa.array(group_means(codes, values)[groups], from_pandas=True)
+            sums = pc.if_else(means.is_valid(), total(np.nan_to_num(values)), None)
+            add(f"{column.name}_sum", sums, "sum", column.name)
             add(f"{column.name}_mean", means, "mean", column.name)
         for value in counted_values(column):
             matches = np.asarray(pc.equal(column.values, value).fill_null(False))

@@ -21,6 +21,7 @@ from tondo.app.projects.draft.event_times import (
     is_validity_time,
     later_share,
     latest_flags,
+    often_later,
 )
 from tondo.app.projects.draft.ids import is_category
 from tondo.app.projects.draft.key_names import is_own_key
@@ -244,7 +245,7 @@ class Related:
             self._require_earlier(rows >= 0, table, join, time)
             if not is_own:
                 self._require_not_final(rows >= 0, table, time)
-        reasons = {n: f"it is often later than {self._time}" for n in late if late[n] > _FEW}
+        reasons = {n: often_later(n, self._time) for n in late if late[n] > _FEW}
         for later in [*reasons]:
             flags = companions(table, table.columns[later])
             for name in (name for name in flags if name not in (time, *join.other_columns)):
@@ -377,7 +378,8 @@ class Related:
     def _add_versions(self, table: Table, join: Join, validity: Validity) -> None:
         rows = self._past(table, join, validity.start).latest()
         self._require_earlier(rows >= 0, table, join, validity.start)
-        reasons = dict.fromkeys(validity.revealing, "it is only known when the period has ended")
+        revealing = [name for name in validity.revealing if name not in join.other_columns]
+        reasons = dict.fromkeys(revealing, "it is only known when the period has ended")
         for name, column in table.columns.items():
             if name in reasons and column.dtype != "time":
                 reasons[name] = (
@@ -385,7 +387,7 @@ class Related:
                     f"--keep {self._screening.label(table.name, name)}"
                 )
             if column.dtype == "time" and self._later_share(take(column, rows)) > _FEW:
-                reasons.setdefault(name, f"it is often later than {self._time}")
+                reasons.setdefault(name, often_later(name, self._time))
         self._add_facts(table, join, validity.start, rows, reasons)
         for note in version_conflict_notes(table, join.other_columns, validity):
             self._screening.note(note)

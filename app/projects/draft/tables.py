@@ -95,7 +95,7 @@ class Table:
     times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
     the user what was decided while reading, such as leaving out a row of totals.
     ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
-    ``local_zone`` is the time zone that the user named, if any.
+    ``local_zone`` is the time zone that the user named or the file stores, if any.
     ``changes`` says what was added to it before its links were followed. ``file_rows`` has the
     number of rows from each of the ``files``. ``scientific`` names a cell such as 4.1E+12 for each
     column of floats that has one.
@@ -201,6 +201,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     times = [name for name, finding in findings.items() if finding.dtype == "time"]
     reading, zone_notes = with_utc_columns(group.name, times, inferred.format)
     notes += zone_notes
+    stored_zone = _stored_zone(raws)
     optional, scientific = [], {}
     for raw in raws:
         notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
@@ -239,7 +240,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
         left_out={name: finding.why for name, finding in findings.items() if not finding.dtype},
         format=final,
         zone="" if final.times == reading.times else "UTC",
-        local_zone=format.zone or "",
+        local_zone=format.zone or stored_zone,
         headers={raw.name: raw.header for raw in raws},
         notes=notes,
         files=[file.path for file in files],
@@ -248,6 +249,12 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
         file_rows=[len(by_file.get(file.path, ())) for file in files],
         scientific=scientific,
     )
+
+
+def _stored_zone(raws: Sequence[RawColumn]) -> str:
+    """The region, such as Asia/Tokyo, in the types of a table's times; "" unless they agree."""
+    zones = {getattr(part.type, "tz", None) for raw in raws for part in raw.typed} - {None}
+    return str(zone) if len(zones) == 1 and "/" in str(zone := zones.pop()) else ""
 
 
 def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:

@@ -82,8 +82,10 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     """For a column that was not read as a time: whether its name or its values say it is one."""
     if _BIRTH.search(raw.name) or says_id(raw.name):
         return None
-    values = (raw.texts() if raw.parts else raw.typed[0]).drop_null().unique()
-    texts = values[:_SAMPLE].cast(pa.string())
+    values = raw.texts() if raw.parts else raw.typed[0]
+    if values.type not in (pa.string(), pa.int32(), pa.int64(), pa.float32(), pa.float64()):
+        return None
+    texts = values.drop_null().unique()[:_SAMPLE].cast(pa.string())
     if pc.all(pc.match_substring_regex(texts, r"^\d{4}$|^\d\d?:\d\d")).as_py():
         return None  # years and times of day are combined with other columns later
     is_named = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
