@@ -1,4 +1,4 @@
-"""Points out weak predictions of numbers that the gates let pass."""
+"""Points out what a single score hides: weak targets, a shifted label, and a few decisive rows."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from tondo.training.package.arrays import Floats
 
 CHAMPION_TOLERANCE = 0.05
 """By how much a target's RMSE may exceed the champion's without a remark."""
+_FEW_OF_A_CLASS = 10
 
 
 def weak_target_remarks(
@@ -41,3 +42,18 @@ def shifted_level_remarks(labels: Floats, scores: Floats) -> Iterator[str]:
             f"Its rmse of {error:.4g} is worse than the {spread:.4g} of the test rows' own mean. "
             "The label may have shifted since the training rows."
         )
+
+
+def decisive_row_remarks(kind: str, labels: Floats) -> Iterator[str]:
+    """A remark if a score depends on a few test rows: those of a rare class, or an outlier."""
+    if kind == "probability":
+        rarer = int(min((labels > 0.5).sum(), (labels <= 0.5).sum()))
+        if 0 < rarer < _FEW_OF_A_CLASS:
+            yield f"The rarer class has only {rarer} of the test rows, so all numbers are rough."
+    elif kind == "value":
+        squares = (labels - np.median(labels)) ** 2
+        if squares.max() > squares.sum() / 2:
+            yield (
+                f"One test label causes {squares.max() / squares.sum():.0%} of the variance, so it "
+                'decides the rmse. Correct it if it is a placeholder, or use metric="mae".'
+            )

@@ -39,6 +39,7 @@ from tondo.training.paired import Predictions, advantage, chance_margin, groups_
 from tondo.training.promotion import Hold, Promote, decide
 from tondo.training.provenance import CodeState
 from tondo.training.run import RunInputs, RunPorts, RunResult, run_model
+from tondo.training.target_remarks import decisive_row_remarks
 from tondo.training.trainers.xgboost import LocalTrainer
 
 pytestmark = pytest.mark.usefixtures("no_plots")
@@ -399,3 +400,12 @@ def test_a_run_reports_a_label_that_has_shifted(tmp_path, shift):
     frame = TrainingFrame(flights_plan(), (tmp_path / "rows.parquet",), {})
     result = trained(tmp_path / "run", frame, flights_model(answer="value", metric="rmse"))
     assert ("may have shifted" in " ".join(result.remarks)) == bool(shift)
+
+
+def test_a_few_decisive_test_rows_are_pointed_out():
+    """An outlier among numbers, or two positives."""
+    labels = np.random.default_rng(0).normal(size=2_000)
+    assert not [*decisive_row_remarks("value", labels)]
+    assert not [*decisive_row_remarks("probability", labels > 2)]
+    assert "only 2 of" in next(decisive_row_remarks("probability", np.arange(2_000) < 2))
+    assert "causes 100%" in next(decisive_row_remarks("value", np.append(labels, 999)))

@@ -18,6 +18,7 @@ from tondo.training.package.contributions import feature_names, inputs_of
 from tondo.training.package.own_code.main import NUMBER
 from tondo.training.package.own_code.values import coding, kinds_of
 from tondo.training.precision import lost_label_precision, lost_precision
+from tondo.training.target_remarks import decisive_row_remarks
 
 _ENOUGH_ROWS = 5_000
 _FEW_ROWS = 200
@@ -108,6 +109,8 @@ def _of_labels(dataset: Dataset) -> Iterator[str]:
     test, answer = dataset.test.label, dataset.answer
     if len(test) < _FEW_ROWS:
         yield f"There are only {len(test):,} test rows, so all numbers are rough."
+    else:
+        yield from decisive_row_remarks(answer.kind, test)
     if answer.kind == "probability" and len(np.unique(test)) < 2:
         yield "All test rows have the same outcome: nothing can be said about the model."
     if answer.kind in ("value", "values", "quantiles") and (why := lost_label_precision(test)):
