@@ -114,3 +114,35 @@ def test_a_forecast_says_that_a_kept_table_is_still_lagged(tmp_path):
     options = {"format": Format(), "ahead": days(7), "keep": "promos"}
     lines = draft_project(tmp_path / "p", "p", sorted(tmp_path.iterdir()), "units", **options)
     assert "Check: despite --keep, the forecast only sees the rows of promos" in "\n".join(lines)
+
+
+def test_concurrent_periods_are_reported(tmp_path):
+    """Without their ends, as the hint suggests, they are counted."""
+    plans = pd.concat([versions(f"2019-{month:02}-17", "2099", month) for month in (2, 3, 9)])
+    assert "while an earlier one holds" in _init(tmp_path / "a", orders=_orders(), plans=plans)
+    output = _init(tmp_path / "b", orders=_orders(), plans=plans.drop(columns="valid_to"))
+    assert "knows what plans had" in output
+
+
+def test_dates_among_times_count_from_the_end_of_their_day(tmp_path):
+    """Each ticket is opened a minute after its order, but half of them have only the date."""
+    orders = _orders()
+    opened, has_time = orders.ordered_at + pd.Timedelta("1min"), orders.index % 2 == 0
+    tickets = orders[["customer_id"]].assign(opened_at=opened.where(has_time, opened.dt.floor("D")))
+    assert "without a time of day counts" in _init(tmp_path, orders=orders, tickets=tickets)
+    known = pd.read_parquet(tmp_path / "p/data/tickets.parquet").opened_at_end
+    assert [*known.dt.tz_localize(None)] == [*opened.where(has_time, opened.dt.ceil("D"))]
+
+
+@pytest.mark.parametrize("dates", ["%Y-%m-%d", "%Y%m%d"])
+def test_a_repeated_id_is_not_the_id_of_another_table(tmp_path, dates):
+    """Versions repeat it, however their dates are written."""
+    products = pd.concat([versions("2019", "2020-06"), versions("2020-06", "2099", seed=1)])
+    products = products.rename(columns={"customer_id": "id"})
+    for name in ("valid_from", "valid_to"):
+        products[name] = products[name].dt.strftime(dates)
+    customers = pd.DataFrame({"id": range(1, 60), "age": np.arange(59) % 7 * 9})
+    orders = _orders().assign(product_id=np.arange(600) % 59 + 1)
+    output = _init(tmp_path, orders=orders, customers=customers, products=products)
+    assert "of each product_id from products, as of valid_from" in output
+    assert "customer_id=products.id" not in output

@@ -38,7 +38,7 @@ from tondo.training.package.baseline import (
     text_codes,
     with_codes,
 )
-from tondo.training.package.columns import OTHER, MatrixColumn, _categories
+from tondo.training.package.columns import OTHER, MatrixColumn, frequent_texts
 from tondo.training.package.samples import rows_of
 
 Draw = Callable[[np.random.Generator, int], Any]
@@ -69,7 +69,7 @@ def compared(training: Any, window: Any, policy: DriftPolicy | None = None) -> F
     """The report on one column of numbers or texts."""
     if training.dtype.kind == "U":
         old, new = pa.chunked_array([training]), pa.chunked_array([window])
-        categories = _categories(old, 100)
+        categories = frequent_texts(old, 100)
         bins, window = text_bins(old, categories), text_codes(new, categories)
     else:
         bins = with_codes(bins_of(training), training)

@@ -184,10 +184,10 @@ def _of_text(
     if not raw.is_text and _plain_type(column, raw.texts()) == "bool":
         return Finding("bool")
     labels = as_labels(raw, is_outcome=is_outcome)
-    labels.notes += finding.notes if finding else []
     if labels.read_as and not raw.is_text:
         dtype = _plain_type(column, replaced(raw.texts(), labels.read_as))
         labels.dtype = dtype if dtype in ("bool", "int") else "str"
+    labels.notes += finding.notes if finding and labels.dtype == "str" else []
     return labels
 
 

@@ -397,6 +397,8 @@ def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
                 _link_by_table_name(source, target, stems, links)
     connected = {link.tables for link in links.certain}
     for source, target in namesakes:  # such as country, or size in two unrelated meanings
+        if source in bare and any(each.target == source.name for each in links.certain):
+            continue  # product_id refers to it, so products.id is not the id of another table
         link = Link(source.name, target.name)
         is_many = target.column.dtype == "str" and target.column.distinct >= _MANY_VALUES
         is_key = target.is_unique and (target.is_primary or target.leads or is_many)

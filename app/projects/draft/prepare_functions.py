@@ -187,15 +187,19 @@ def mark_filled(table: pa.Table, column: str) -> pa.Table:
 
 
 def add_period_end(table: pa.Table, column: str, start: str, period: str, zone: str) -> pa.Table:
-    """Adds the end of the day, week, month, quarter or year that begins at `start`."""
+    """Adds the end of the day, week, month, quarter or year that begins at `start`.
+
+    The period "date" is a day for the rows at midnight, and leaves all other times as they are.
+    """
     times = table[start]
     local = pc.local_timestamp(times.cast(pa.timestamp("us", zone)))
-    days = {"day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}[period]
+    days = {"date": 1, "day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}[period]
     ends = pc.add(local, pa.scalar(days * 86_400, pa.duration("s")))
     if period in ("month", "quarter", "year"):
         ends = pc.floor_temporal(ends, unit=period)
     ends = pc.assume_timezone(ends, zone, ambiguous="latest", nonexistent="latest")
-    return table.append_column(column, ends.cast(times.type))
+    is_exact = pc.and_(period == "date", pc.not_equal(local, pc.floor_temporal(local, unit="day")))
+    return table.append_column(column, pc.if_else(is_exact, times, ends.cast(times.type)))
 
 
 def matching_rows(table: pa.Table, other: pa.Table, on: dict[str, str]) -> pa.Table:

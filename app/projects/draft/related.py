@@ -55,7 +55,7 @@ from tondo.app.projects.draft.preparing import (
 from tondo.app.projects.draft.regular_times import regular_time_note
 from tondo.app.projects.draft.routes import TOO_LARGE, Routes, time_of_events
 from tondo.app.projects.draft.screening import Screening
-from tondo.app.projects.draft.snapshots import changes_with_outcome, stamped_period
+from tondo.app.projects.draft.snapshots import changes_with_outcome, has_some_dates, stamped_period
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.app.projects.draft.time_option import TimeChoice
 from tondo.app.projects.draft.time_parts import is_calendar_part
@@ -637,7 +637,8 @@ class Related:
             return table, time
         zone, past = table.format.zone or "UTC", self._past(table, join, time)
         period = stamped_period(table.columns[time], zone)
-        if not period and self._reveals_same_day(past, table.columns[time]):
+        is_mixed = not period and has_some_dates(table.columns[time], zone)
+        if is_mixed or (not period and self._reveals_same_day(past, table.columns[time])):
             period = "day"
         predictions = self._main.columns[self._time]
         self._screening.note(
@@ -646,7 +647,7 @@ class Related:
         if not period:
             return table, time
         name = unused_name(f"{time}_end", table.columns)
-        delayed = with_period_end(table, name, time, period, zone)
+        delayed = with_period_end(table, name, time, "date" if is_mixed else period, zone)
         if all(  # a source has one event time for all its links
             (
                 self._past(table, each, time).count()
@@ -662,7 +663,8 @@ class Related:
         self._routes.changes.setdefault(table.name, []).append(
             f"has {name}, the end of the {period}, because {why}"
         )
-        self._screening.note(f"A row of {table.name} counts once its {period} has ended. {hint}.")
+        row = f"A row of {table.name}{' without a time of day' if is_mixed else ''}"
+        self._screening.note(f"{row} counts once its {period} has ended. {hint}.")
         return delayed, name
 
     def _require_earlier(self, has_past: Mask, table: Table, join: Join, time: str) -> None:

@@ -231,7 +231,7 @@ def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) ->
         routes.unused[name] = f"it is reached through {parent}, which is not used"
         return
     if not joins or parent not in routes.joins:
-        routes.unused[name] = _too_far(name, parent)
+        routes.unused[name] = _repeated_keys(table, routes.steps[name][0]) or _too_far(name, parent)
         return
     if not (above.is_complete and table.is_complete):
         routes.unused[name] = TOO_LARGE
@@ -264,6 +264,15 @@ def _copies(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str
         new = name if is_clear else f"{prefix}_{name}"
         copies[name] = unused_name(new, {*table.columns, *copies.values()})
     return copies
+
+
+def _repeated_keys(table: Table, join: Join) -> str:
+    """The reason for a list that would be looked up, but for a few keys that it has twice."""
+    repeats = table.rows - count_groups(key_codes(table, join.other_columns))
+    if not 0 < repeats <= table.rows / 10:
+        return ""
+    keys = " and ".join(join.other_columns)
+    return f"its {keys} is repeated or empty in {repeats:,} of its rows. Keep one row for each"
 
 
 def _too_far(name: str, through: str) -> str:

@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from tondo.app.projects.draft.leaks import Evidence
 from tondo.app.projects.draft.measures import Ints, group_codes, numbers
 from tondo.app.projects.draft.tables import Column
+from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
 _FEWEST_PERIODS = 3
@@ -30,6 +31,13 @@ def stamped_period(times: Column, zone: str) -> str:
             return period
     is_weekly = len(days) >= _FEWEST_PERIODS and not np.ptp(days.astype(np.int64) % 7)
     return "week" if is_weekly else "day"
+
+
+def has_some_dates(times: Column, zone: str) -> bool:
+    """Whether far more rows are at midnight than at any other time, so that they lack a time."""
+    local = pc.local_timestamp(times.values.drop_null().cast(pa.timestamp("us", zone)))
+    clocks, counts = np.unique(np.asarray(local.cast(pa.int64())) % DAY, return_counts=True)
+    return bool(len(clocks) > 1 and clocks[0] == 0 and counts[0] > 5 * counts[1:].max())
 
 
 def changes_with_outcome(

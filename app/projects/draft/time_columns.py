@@ -29,7 +29,7 @@ _DATE = (
 )
 _DATE_NAME = re.compile(
     r"(?<!to_)(?<!up)(?<!candi)date|datum|fecha|timestamp|(?<!per)_day$|^day$|_(at|on|dt|ts)$"
-    r"|^(at|dt|ts|dob|when|created|updated|modified)$"
+    r"|^(at|dt|ts|dob|when|created|updated|modified)$|^(valid|effective)_(from|to|until)$"
 )
 _TIME_NAME = re.compile(r"time|epoch|unix")
 """Names of times that are also used for durations."""

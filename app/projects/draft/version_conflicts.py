@@ -9,10 +9,11 @@ import numpy as np
 from tondo.app.projects.draft.event_times import Validity
 from tondo.app.projects.draft.measures import key_codes, numbers
 from tondo.app.projects.draft.tables import Table
+from tondo.features.durations import DAY
 
 
 def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) -> Iterator[str]:
-    """Warnings for versions that begin together, and for those within an earlier one."""
+    """Warnings for versions that begin together, lie within an earlier one, or overlap it."""
     codes, starts = key_codes(table, keys), numbers(table.columns[period.start])
     ends = np.nan_to_num(numbers(table.columns[period.end]), nan=np.inf)
     order = np.lexsort((starts, codes))
@@ -29,4 +30,11 @@ def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) 
         yield (
             f"Check: {count:,} of the versions in {table.name} end within an earlier one, but "
             "features keep their values. Add a row that begins when the earlier one holds again."
+        )
+    overlaps = (ends[before] > starts[after] + DAY) & (ends[after] >= ends[before])
+    if count := int((is_pair & ~is_tied & overlaps).sum()):
+        yield (
+            f"Check: {count:,} of the versions in {table.name} begin while an earlier one holds, "
+            "but the model reads only the latest. If they are separate things, such as "
+            f"subscriptions, remove {period.end} from the file: they are then counted as events."
         )
