@@ -58,7 +58,7 @@ def _values(parameter: inspect.Parameter, argument: Any) -> list[tuple[str, Any]
 
 
 def _expected(value: Any, annotation: str) -> str:
-    """What the annotation asks for; "" if the value matches, or the annotation is unknown."""
+    """Describes the expected type. Returns "" if the value fits or cannot be checked."""
     names = re.sub(r"\[.*\]", "", annotation).split(" | ")
     if not all(name in _TYPES for name in names):
         return ""

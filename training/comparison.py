@@ -168,10 +168,12 @@ def decline_remark(primary: str, now: Numbers, recorded: Numbers) -> str:
     for metric in ("auc", primary):
         value, before = now.get(metric), recorded.get(metric)
         if value is not None and _has_collapsed(metric, value, before):
-            own = "worse than chance" if before is None else f"but {score_text(before)} on its own"
+            contrast = (
+                "worse than chance" if before is None else f"but {score_text(before)} on its own"
+            )
             return (
-                f"The champion's {metric} is {score_text(value)} on these test rows, {own}. The "
-                "label or the data may have changed since it was trained. If the label has, "
+                f"The champion's {metric} is {score_text(value)} on these test rows, {contrast}. "
+                "The label or the data may have changed since it was trained. If the label has, "
                 "beating the champion proves little, and callers will get predictions with a new "
                 "meaning."
             )

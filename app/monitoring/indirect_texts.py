@@ -22,7 +22,7 @@ from tondo.training.package.columns import MOST_CATEGORIES, TEXT, frequent_texts
 
 
 def indirect_texts(package: Package) -> list[str]:
-    """Their names. Free text for a tokenizer is not among them, as it has no categories."""
+    """The text inputs that have no histogram in the package, except free text for a tokenizer."""
     columns = (column for column in package.manifest.columns if not column.tokenizer)
     read = {name for column in columns for name in column.expr.names()}
     read -= package.baseline().features.keys()

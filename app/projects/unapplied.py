@@ -91,8 +91,8 @@ def in_directory(directory: Path, executed: Collection[Path]) -> Iterator[Unappl
     for file, tree in trees.items():
         is_main = file in executed and file.parent == directory
         how = BIND_DEFINITION if is_main else _import(file, directory)
-        if not tree.body and (found := _CONSTRUCTOR.search(_text(file))):
-            yield Unapplied(file, 0, _KINDS[found[1]], "", _INVALID)
+        if not tree.body and (constructor := _CONSTRUCTOR.search(_text(file))):
+            yield Unapplied(file, 0, _KINDS[constructor[1]], "", _INVALID)
         for call, kind, name in _definitions(tree, factories):
             if (kind, name) in names and ast.dump(call) not in calls:
                 # Without a name, it is reported although its address is applied.

@@ -28,7 +28,8 @@ def in_model_layout(
     """The values with the model's column order and codes. Raises BadInput if they do not fit."""
     numbers = values.astype(np.float64)
     if "columns" in parameters:
-        numbers = numbers[:, column_order(parameters, columns)]
+        # Indexing alone returns a column-major array, and runtimes get row-major ones elsewhere.
+        numbers = np.ascontiguousarray(numbers[:, column_order(parameters, columns)])
     stated = parameters.get("categories")
     if stated is not None and not (isinstance(stated, dict) and stated.keys() == codes.keys()):
         names = ", ".join(codes) or "none"
@@ -44,11 +45,14 @@ def in_model_layout(
 
 def column_order(parameters: Mapping[str, object], columns: Sequence[str]) -> list[int]:
     """Where the tensor has each column of the model. Raises BadInput if it has other columns."""
-    stated = _names(parameters.get("columns", list(columns)), "columns")
+    if "columns" not in parameters:
+        return list(range(len(columns)))
+    stated = _names(parameters["columns"], "columns")
     if sorted(stated) != sorted(columns):
         what = f"the input has the columns {', '.join(stated)}"
         raise BadInput(f"{what}, but the model reads {', '.join(columns)}", _HINT)
-    return [stated.index(name) for name in columns]
+    indexes = {name: index for index, name in enumerate(stated)}
+    return [indexes[name] for name in columns]
 
 
 def _names(value: object, parameter: str) -> list[str]:

@@ -131,11 +131,13 @@ def test_emptied_cells_are_counted_and_keep_the_kind_of_model(tmp_path):
     assert "answer=" not in (tmp_path / "p/models/returned/model.py").read_text()
 
 
-def test_labels_that_are_not_known_yet_are_questioned(tmp_path):
+@pytest.mark.parametrize("other", ["yes", "exchanged"])
+def test_labels_that_are_not_known_yet_are_questioned(tmp_path, other):
     """Recent orders have not had the time to be returned."""
     orders = _orders()
     assert "of the newest" not in _init(tmp_path / "before", orders=orders)
     orders.loc[519, "returned"], orders.loc[520:, "returned"] = "yes", "no"
+    orders.loc[:500:5, "returned"] = other
     assert "in all of the newest 80 rows" in _init(tmp_path / "after", orders=orders)
 
 
@@ -189,12 +191,12 @@ def test_day_numbers_of_another_calendar_are_pointed_out(tmp_path):
     assert "says nothing about later periods" in output
 
 
-def test_minus_one_means_yes_next_to_zero(tmp_path):
-    """That is how Access exports booleans."""
+def test_a_label_of_zero_and_minus_one_is_questioned(tmp_path):
+    """Access writes true as -1, but elsewhere it means failure."""
     orders = _orders()
-    assert "is -1" in _init(
-        tmp_path, orders=orders.assign(returned=(orders.returned == "yes") * -1)
-    )
+    orders["returned"] = (orders.returned == "yes") * -1
+    assert "change == 0 to == -1" in _init(tmp_path, orders=orders)
+    assert "== 0" in (tmp_path / "p/models/returned/model.py").read_text()
 
 
 def test_a_list_with_many_repeated_ids_is_not_added_up(tmp_path):

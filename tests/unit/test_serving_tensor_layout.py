@@ -31,6 +31,7 @@ def test_names_win_over_positions(seed):
     expected = [[r["amount"], CODES["city"].get(r["city"], np.nan), r["age"]] for r in rows]
     actual = _matrix(sent, {"columns": columns, "categories": {"city": cities}})
     np.testing.assert_array_equal(actual, expected)
+    assert actual.flags.c_contiguous
 
 
 @pytest.mark.parametrize(

@@ -80,6 +80,11 @@ def _answers(outcome: Outcome) -> list[str]:
 def answer_notes(outcome: Outcome) -> Iterator[str]:
     """Says how a label with a few whole numbers is taken, as they may be codes or a quantity."""
     column = outcome.column
+    if outcome.happened == 0 and pc.min(column.values).as_py() == -1:
+        yield (
+            f"Check: {column.name} is 0 or -1, and the model predicts 0. If -1 means yes, as in "
+            "Access, change == 0 to == -1 in model.py."
+        )
     if column.dtype != "int" or not 2 < column.distinct <= min(_MOST_CODES, column.known / 2):
         return
     ends = pc.min_max(column.values).as_py()
@@ -120,7 +125,7 @@ def _usual_outcome(column: Column) -> Outcome:
 def _happened(column: Column, values: list[Any]) -> Any:
     """The value that says yes, or else the greater of two numbers, or the rarer of two texts."""
     if column.dtype != "str":
-        return -1 if {*values} == {0, -1} else max(values)  # Access writes true as -1
+        return max(values)
     for value in values:
         if str(value).strip().casefold() in _YES:
             return value

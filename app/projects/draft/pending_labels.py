@@ -23,15 +23,17 @@ def pending_label_notes(choices: Choices) -> Iterator[str]:
     label = choices.outcome.column
     times = choices.main.columns[choices.time].values.cast(pa.int64())
     rows = pa.table({"label": label.values, "time": times}).drop_null()
-    if choices.outcome.answer != "classes":
-        yield from _uniform_end_notes(label.name, rows.sort_by([("time", "descending")]))
-        return
+    notes = [*_new_class_notes(label.name, rows)] if choices.outcome.answer == "classes" else []
+    yield from notes or _uniform_end_notes(label.name, rows.sort_by([("time", "descending")]))
+
+
+def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
     classes = rows.group_by("label").aggregate([("time", "min"), ("time", "count")])
     cutoff = pc.quantile(rows["time"], 1 - _NEWEST)[0].as_py()
     for each in classes.sort_by("label").to_pylist():
         if each["time_count"] >= _FEWEST_ROWS and each["time_min"] > cutoff:
             yield (
-                f"Check: {label.name} is {each['label']!r} only in {each['time_count']:,} of the "
+                f"Check: {name} is {each['label']!r} only in {each['time_count']:,} of the "
                 "newest rows. If that means that the outcome is not known yet, empty those cells, "
                 "and run init again."
             )

@@ -218,7 +218,10 @@ def _decided(choices: Choices) -> Iterator[str]:
     for name, changes in choices.prepared.items():
         yield f"Prepared: data/{name}.parquet {', and '.join(changes)}."
     if choices.prepared:
-        yield f"To prepare later data, add its files to {RAW}/TABLE/ and run: python prepare.py"
+        yield (
+            f"To prepare later data, add files with only the new rows to {RAW}/TABLE/ and run: "
+            "python prepare.py"
+        )
     for name, why in choices.left_out.items():
         yield f"Left out: {name}, because {why}."
     for name, why in choices.unused.items():

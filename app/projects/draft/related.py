@@ -637,8 +637,10 @@ class Related:
             return table, time
         zone, past = table.format.zone or "UTC", self._past(table, join, time)
         period = stamped_period(table.columns[time], zone)
+        if not period and self._reveals_same_day(past, table.columns[time]):
+            period = "day"
         is_mixed = not period and has_some_dates(table.columns[time], zone)
-        if is_mixed or (not period and self._reveals_same_day(past, table.columns[time])):
+        if is_mixed:
             period = "day"
         predictions = self._main.columns[self._time]
         self._screening.note(

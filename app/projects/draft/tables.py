@@ -254,7 +254,8 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
 def _stored_zone(raws: Sequence[RawColumn]) -> str:
     """The region, such as Asia/Tokyo, in the types of a table's times; "" unless they agree."""
     zones = {getattr(part.type, "tz", None) for raw in raws for part in raw.typed} - {None}
-    return str(zone) if len(zones) == 1 and "/" in str(zone := zones.pop()) else ""
+    zone = str(zones.pop()) if len(zones) == 1 else ""
+    return zone if "/" in zone else ""
 
 
 def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:

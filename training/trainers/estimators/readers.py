@@ -64,8 +64,8 @@ def _statsmodels_names(model: Any) -> list[str]:
     formula, frame = getattr(model, "formula", None), getattr(model.data, "frame", None)
     if isinstance(formula, str) and frame is not None:
         # Its own names are those of terms, such as C(city)[T.Oslo], and it computes these itself.
-        found = _FORMULA_COLUMN.findall(formula.partition("~")[2])
-        read = {name for spellings in found for name in spellings}
+        matches = _FORMULA_COLUMN.findall(formula.partition("~")[2])
+        read = {name for groups in matches for name in groups}
         return [str(name) for name in frame if name in read]
     return [str(name) for name in model.exog_names or () if not (formula and name == "Intercept")]
 
