@@ -14,6 +14,7 @@ _MICROSECOND = timedelta(microseconds=1)
 _DAY = re.compile(r"([0-9]{4}-[0-9]{2}-[0-9]{2})Z?")
 _ZONED_DAY = re.compile(r"^([0-9]{4}-[0-9]{2}-[0-9]{2})Z$")
 _NUMBER = re.compile(r"-?[0-9]{1,20}")
+_DURATION_HINT = "Write 7d, 6h, 30min, 90s or 250ms."
 _LENGTH = re.compile(r"([0-9]{1,18})\s*(ms|s|m|min|h|d)")
 _PRESENT = range(10**15, 4 * 10**15)
 """The years 2001 to 2096, in µs."""
@@ -121,19 +122,16 @@ def _checked(moment: int) -> int:
 def read_duration(text: str) -> int:
     """A duration like ``7d``, ``6h`` or ``90s``, in µs. Raises BadInput for zero or other text."""
     micros = read_length(text)
-    if not 0 < micros <= CALENDAR:
-        raise _not_a_duration(text)
+    if not micros:
+        raise BadInput(f"{text!r} is not a duration above zero", _DURATION_HINT)
     return micros
 
 
 def read_length(text: str) -> int:
     """Like ``read_duration``, but allows zero (``0s``)."""
     found = _LENGTH.fullmatch(text.strip())
-    micros = 0 if found is None else int(found[1]) * _UNITS[found[2]]
-    if found is None or micros > CALENDAR:
-        raise _not_a_duration(text)
+    if found is None:
+        raise BadInput(f"{text!r} is not a duration", _DURATION_HINT)
+    if (micros := int(found[1]) * _UNITS[found[2]]) > CALENDAR:
+        raise BadInput(f"{text!r} is not a duration within 10,000 years", _DURATION_HINT)
     return micros
-
-
-def _not_a_duration(text: str) -> BadInput:
-    return BadInput(f"{text!r} is not a duration", "Write 7d, 6h, 30min, 90s or 250ms.")

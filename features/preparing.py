@@ -5,6 +5,7 @@ Projects import this module by name, so it must stay compatible, unlike the read
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -13,13 +14,15 @@ import pyarrow as pa
 
 from tondo.features.boundary import boundary
 from tondo.features.dtypes import dtype_of, to_arrow
-from tondo.features.errors import BadInput, TondoError
-from tondo.features.reading.files import data_files
+from tondo.features.errors import BadInput, NotFound, TondoError
+from tondo.features.reading.file_order import file_order
+from tondo.features.reading.file_ranges import range_remarks
+from tondo.features.reading.files import DataFile, data_files, omission_remarks
 from tondo.features.reading.format import Format
 from tondo.features.reading.spelled_dates import month_number
 from tondo.features.reading.table import TypedRows
 
-__all__ = ["TondoError", "month_number", "read_table"]
+__all__ = ["TondoError", "month_number", "read_files", "read_table"]
 
 
 @boundary
@@ -29,18 +32,58 @@ def read_table(
     """Reads files and folders into one table, as `tondo features ingest` would read them.
 
     ``options`` are those of a ``Source``, such as ``times=``. Raises BadInput if a file lacks a
-    column, or has a value that does not fit its type.
+    column, or has a value that does not fit its type. The remarks of a load are warnings here.
     """
     paths = [paths] if isinstance(paths, str | Path) else paths
-    schema = {name: dtype_of(kind) for name, kind in schema.items()}
-    pieces = [pa.schema([(name, to_arrow(dtype)) for name, dtype in schema.items()]).empty_table()]
+    parts = []
     for file in data_files(paths):
-        rows = TypedRows.of(file, schema, Format(**options))
-        # A JSON file has no header: an object may leave out any field.
-        if file.kind != "json" and (missing := sorted(set(schema) - set(rows.columns))):
-            raise BadInput(
-                f"{file.path} lacks these columns: {', '.join(missing)}",
-                "Add them to the file, or remove them from the schema.",
-            )
-        pieces += rows.tables()
-    return pa.concat_tables(pieces).combine_chunks()
+        table, remarks = _read_file(file, schema, Format(**options))
+        parts.append(table)
+        for text in remarks:
+            warnings.warn(text, stacklevel=3)
+    return pa.concat_tables(parts).combine_chunks()
+
+
+@boundary
+def read_files(
+    folder: str | Path, name: str, schema: Mapping[str, Any], **options: Any
+) -> tuple[dict[Path, pa.Table], list[str]]:
+    """The rows of each file of a table, the oldest first, and remarks on them.
+
+    The first is the file ``name``.csv (or another format) in ``folder``. Those in the subfolder
+    ``name`` follow, sorted by the years, months and numbers in their names. Raises NotFound if
+    there are none, and BadInput as ``read_table`` does.
+    """
+    folder = Path(folder)
+    paths = [*sorted(folder.glob(f"{name}.*")), *folder.glob(name)]
+    paths = [path for path in paths if path.is_file() or any(path.iterdir())]
+    if not paths:
+        raise NotFound(f"{folder} has no files for the table {name}", f"Add {name}.csv to it.")
+    files = [file for file in data_files(paths) if not file.name.startswith("~$")]  # Excel's locks
+    files.sort(key=lambda file: (file.path.parent != folder, file_order(file.path)))
+    parts, remarks = {}, [*omission_remarks(paths)]
+    for file in files:
+        parts[file.path], own = _read_file(file, schema, Format(**options))
+        remarks += own
+    return parts, [*remarks, *range_remarks(parts)]
+
+
+def _read_file(
+    file: DataFile, schema: Mapping[str, Any], format: Format
+) -> tuple[pa.Table, list[str]]:
+    schema = {name: dtype_of(kind) for name, kind in schema.items()}
+    rows = TypedRows.of(file, schema, format)
+    # A JSON file has no header: an object may leave out any field.
+    if file.kind != "json" and (missing := sorted(set(schema) - set(rows.columns))):
+        raise BadInput(
+            f"{file.path} lacks these columns: {', '.join(missing)}",
+            "Add them to the file, or remove them from the schema.",
+        )
+    empty = pa.schema([(name, to_arrow(dtype)) for name, dtype in schema.items()]).empty_table()
+    table = pa.concat_tables([empty, *rows.tables()])
+    remarks = [*rows.remarks.texts()]
+    if rows.others:
+        remarks.append(f"these columns are not read: {', '.join(rows.others)}")
+    if blank := [name for name in schema if table[name].null_count == len(table) > 0]:
+        remarks.append(f"no row has {', '.join(blank)}")
+    return table, [text if file.name in text else f"{file.name}: {text}" for text in remarks]

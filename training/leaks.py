@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-
 import numpy as np
 
 from tondo.training.package.arrays import Floats, Matrix
@@ -13,12 +11,6 @@ TOO_GOOD = 0.95
 _GROWS = 0.3
 _BINS = 32
 _ROWS_IN_BIN = 20
-_ID = re.compile(r"(^|_|:)(id|key|code|no|nr|num|number|uuid|sku)$|num$")
-
-
-def is_named_like_an_id(name: str) -> bool:
-    """Whether the name of a column or feature suggests an identifier."""
-    return bool(_ID.search(name))
 
 
 def leak(

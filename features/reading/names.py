@@ -13,6 +13,12 @@ import pyarrow.compute as pc
 from tondo.features.errors import BadInput
 
 _INDEX = re.compile(r"__index_level_\d+__")
+_ID = re.compile(r"(^|_|:)(id|key|code|no|nr|num|number|uuid|sku)$|num$")
+
+
+def is_named_like_an_id(name: str) -> bool:
+    """Whether the name of a column or feature suggests an identifier."""
+    return bool(_ID.search(name))
 
 
 def matched(place: str, columns: Iterable[str], there: Sequence[str]) -> dict[str, str]:

@@ -71,7 +71,9 @@ def test_the_script_stops_at_a_file_that_it_would_not_read(tmp_path):
 
     lines = pd.DataFrame({"order_id": [*range(600)] * 2, "price": np.linspace(1, 9, 1_200)})
     _init(tmp_path, orders=_orders().assign(order_id=range(600)), lines=lines)
-    lines[:50].to_csv(later := tmp_path / "p/raw/lines_2021-01.csv", index=False)
+    lines[-50:].assign(order_id=range(600, 650)).to_csv(
+        later := tmp_path / "p/raw/lines_2021-01.csv", index=False
+    )
     assert f"Move it into the folder {later.parent / 'lines'}." in prepare()
     (later.parent / "lines").mkdir()
     later = later.rename(later.parent / "lines" / later.name)

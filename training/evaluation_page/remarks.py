@@ -9,9 +9,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.facts import ARRIVED
+from tondo.features.reading.names import is_named_like_an_id
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split
-from tondo.training.leaks import TOO_GOOD, is_named_like_an_id, leak
+from tondo.training.leaks import TOO_GOOD, leak
 from tondo.training.package import Package
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.contributions import feature_names, inputs_of

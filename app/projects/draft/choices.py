@@ -324,7 +324,13 @@ def _note_unplanned(
     past = {name for each in histories if each.table.name == main.name for name in each.numbers}
     for name in names:
         why = "it may not be known that far ahead"
-        why += ", so only its past is used" if name in past else ""
+        if name in past:
+            why += ", so only its past is used"
+        elif len(past) >= _MOST_NUMBERS and is_number(main.columns[name]):
+            why += (
+                f", and init reads the past of only {_MOST_NUMBERS} columns; add more in "
+                "definitions.py"
+            )
         hint = f". If it is known in advance, add --keep {name}"
         screening.leave_out(main.name, name, "it is an id" if name in ids else why + hint)
 

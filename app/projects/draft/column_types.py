@@ -33,8 +33,8 @@ from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import replaced
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import ORDERS, SERIAL, Format
+from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.natural import Inference, natural_type
-from tondo.training.leaks import is_named_like_an_id
 
 _SMALL = 3_000
 """Numbers below this are years, months or days, and not seconds since 1970."""

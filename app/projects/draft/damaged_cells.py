@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from tondo.app.projects.draft.findings import MOSTLY, RARE, Finding
 from tondo.app.projects.draft.key_names import may_say_id
 from tondo.app.projects.draft.raw_columns import RawColumn
-from tondo.training.leaks import is_named_like_an_id
+from tondo.features.reading.names import is_named_like_an_id
 
 LARGEST_NUMBER = float(np.finfo(np.float32).max)
 """Models compute with 32-bit floats."""

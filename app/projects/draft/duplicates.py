@@ -17,7 +17,7 @@ from tondo.app.projects.draft.key_names import is_own_key, names_a_row_number
 from tondo.app.projects.draft.measures import Ints, combined, count_groups, count_pairs, take
 from tondo.app.projects.draft.steps import DropDuplicates
 from tondo.app.projects.draft.tables import Column, Table
-from tondo.training.leaks import is_named_like_an_id
+from tondo.features.reading.names import is_named_like_an_id
 
 _FEW, _NEARLY_ALL = 0.1, 0.98
 _ENOUGH_ROWS = 20

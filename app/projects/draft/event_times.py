@@ -118,7 +118,6 @@ class Validity:
     start: str
     end: str
     revealing: Sequence[str]
-    has_gaps: bool
 
 
 def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
@@ -142,7 +141,7 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
         is_lasting = np.nanmedian(ends - starts) > 2 * DAY  # else they are busy sessions
         if is_named or (is_chain and is_lasting):
             revealing = [end.name, *_revealing(table, start, end)]
-            return Validity(start.name, end.name, revealing, bool((gaps > DAY).any()))
+            return Validity(start.name, end.name, revealing)
     return None
 
 

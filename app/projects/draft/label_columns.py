@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 
 from tondo.app.projects.draft.findings import RARE, Finding, listed
 from tondo.app.projects.draft.raw_columns import RawColumn
+from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.numbers import PLACEHOLDERS
-from tondo.training.leaks import is_named_like_an_id
 
 _MOST_LABELS, _MOST_KEYS = 200, 100_000
 """Up to this many distinct values are labels, or may be keys with stray spaces."""

@@ -20,9 +20,9 @@ from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import without_unit
 from tondo.features.reading.column import UNCLEAR, BadColumn, Column, Unclear
+from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.natural import CODES
 from tondo.features.reading.numbers import unit_of
-from tondo.training.leaks import is_named_like_an_id
 
 _NUMBER = (
     r"(?i)^\s*[-+(\x{2212}]?"

@@ -122,7 +122,7 @@ def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_m
         is_list = is_list and all(table.columns[n].dtype != "time" for n in differing)
         question = f"{what}. Should only the row from the last file count?"
         if table.is_complete and (is_list or guidance.confirms(question)):
-            note = f"Check: {what}. Only the row from the last file, by name, counts."
+            note = f"Check: {what}. Only the row from the last file, here {second}, counts."
             return _keeping_last(rows, [name, time] if time else [name], [*table.notes, note])
         return table.with_note(
             f"Check: {what}. Both rows count. If one corrects the other, counts, sums and the "

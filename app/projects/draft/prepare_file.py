@@ -5,11 +5,13 @@ from __future__ import annotations
 import builtins
 import inspect
 import keyword
-from collections.abc import Iterable, Mapping, Sequence
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from tondo.app.projects.draft import prepare_functions
+from tondo.app.projects.draft import prepare_checks, prepare_functions
 from tondo.app.projects.draft.preparing import unused_name
 from tondo.app.projects.draft.reading_options import reading_options
+from tondo.app.projects.draft.row_keys import row_key
 from tondo.app.projects.draft.source_text import WIDTH, literal, word
 from tondo.app.projects.draft.steps import (
     AddConstant,
@@ -33,11 +35,12 @@ RAW = "raw"
 """The folder of a project that has the files from which tables are prepared."""
 _FUNCTIONS = {
     name: inspect.getsource(function)
-    for name, function in vars(prepare_functions).items()
-    if inspect.isfunction(function) and function.__module__ == prepare_functions.__name__
+    for module in (prepare_functions, prepare_checks)
+    for name, function in vars(module).items()
+    if inspect.isfunction(function) and function.__module__ == module.__name__
 }
 _RESERVED = {*keyword.kwlist, *dir(builtins), *_FUNCTIONS, "folder", "pa", "pc", "pq", "prepare"}
-_RESERVED |= {"UTC", "datetime", "timedelta", "month_number", "read_table"}
+_RESERVED |= {"UTC", "datetime", "timedelta", "month_number", "read_files"}
 _TIME_IMPORTS = {
     "datetime": "from datetime import UTC, datetime, timedelta\n",
     "months": "month_number, ",
@@ -45,14 +48,19 @@ _TIME_IMPORTS = {
 
 
 class PrepareFile:
-    """The script for some prepared tables; ``originals`` are the tables as they were read.
+    """The script for some prepared tables.
 
+    ``originals`` are all tables as they were read, and ``distinct`` the same without copies.
     ``files`` has the script and its test by their paths. ``inputs`` are the tables that it reads.
     """
 
-    def __init__(self, prepared: Sequence[Table], originals: Sequence[Table]) -> None:
+    def __init__(
+        self, prepared: Sequence[Table], originals: Sequence[Table], distinct: Sequence[Table]
+    ) -> None:
         self.inputs: list[Table] = []
         self._originals = {table.name: table for table in originals}
+        self._distinct = {table.steps: table for table in distinct}
+        self._group_keys = dict(pair for table in prepared for pair in _group_keys(table.steps))
         self._variables: dict[Steps, str] = {}
         self._lines: list[str] = []
         self._called = {"check_files"}
@@ -60,10 +68,7 @@ class PrepareFile:
         self._lines.append(_enclose("return {", results, "}"))
         names = _list("tables", [*dict.fromkeys(table.name for table in self.inputs)])
         self._lines.insert(0, _enclose("check_files(", ["folder", names], ")"))
-        if self._called & {"look_up", "drop_later"}:
-            self._called.add("matching_rows")
-        if "read_each" in self._called:
-            self._called |= {"cast", "file_label", "prefix_ids"}
+        self._called = _with_callees(self._called)
         script = _SCRIPT.format(
             **{n: line if "add_time" in self._called else "" for n, line in _TIME_IMPORTS.items()},
             inputs=", ".join(table.name for table in self.inputs),
@@ -76,15 +81,27 @@ class PrepareFile:
         """Writes the statements for the steps that have none yet; returns their result's name."""
         if steps not in self._variables:
             rows = self._variable(steps[:-1]) if steps[1:] else "folder"
-            function, suffix, arguments = self._call(steps[-1])
-            table = steps[0].table if isinstance(steps[0], Read) else ""
+            table = _table_name(steps)
+            function, suffix, arguments = self._call(steps[-1], table)
             name = unused_name(f"{word(table)}{suffix}", {*_RESERVED, *self._variables.values()})
             self._variables[steps] = name
             self._called.add(function)
             self._lines.append(_enclose(f"{name} = {function}(", [rows, *arguments], ")"))
+            for check, arguments in self._checks(steps):
+                self._called.add(check)
+                self._lines.append(_enclose(f"{check}(", [name, literal(table), *arguments], ")"))
         return self._variables[steps]
 
-    def _call(self, step: Step) -> tuple[str, str, list[str]]:
+    def _checks(self, steps: Steps) -> Iterator[tuple[str, list[str]]]:
+        """The functions that check the result of some steps, with their further arguments."""
+        if steps in self._distinct:
+            columns, repeats = row_key(self._distinct[steps])
+            expected = [f"expected={repeats}"] if repeats else []
+            yield "check_repeats", [_list("columns", columns), *expected]
+        if isinstance(steps[-1], AddTime | AddTimeOfDay):
+            yield "check_blanks", [literal(steps[-1].column)]
+
+    def _call(self, step: Step, table_name: str) -> tuple[str, str, list[str]]:
         """The function for a step, a suffix for its result's name, and its further arguments."""
         match step:
             case Read(name, same, per_file):
@@ -92,9 +109,11 @@ class PrepareFile:
                 self.inputs.append(table)
                 options = [text.replace("\n    ", "\n") for text in reading_options(table)]
                 lists = {"same": same, "per_file": per_file}
+                if set(keys := self._group_keys.get(name, ())) <= set(table.columns):
+                    lists["added_up_by"] = keys
                 options[:0] = [_list(option, names) for option, names in lists.items() if names]
                 arguments = [literal(name), _dict("schema", table.schema()), *options]
-                return "read_each" if same or per_file else "read", "", arguments
+                return "read", "", arguments
             case DropDuplicates(names):
                 return "drop_duplicates", "_distinct", [_list("columns", names)]
             case Cast(column, dtype):
@@ -115,14 +134,39 @@ class PrepareFile:
                 options = _keywords(start=start, period=period, zone=zone)
                 return "add_period_end", "_with_end", [literal(column), *options]
             case LookUp(other, on, columns):
-                options = [_dict("on", dict(on)), _dict("columns", dict(columns))]
+                options = [
+                    literal(_table_name(other)),
+                    _dict("on", dict(on)),
+                    _dict("columns", dict(columns)),
+                ]
                 return "look_up", "_joined", [self._variable(other), *options]
             case DropLater(other, on, time, other_time):
-                options = [_dict("on", dict(on)), *_keywords(time=time, other_time=other_time)]
+                options = [literal(_table_name(other)), _dict("on", dict(on))]
+                options += _keywords(time=time, other_time=other_time)
                 return "drop_later", "_in_time", [self._variable(other), *options]
             case AddUp(keys, totals):
                 options = [f"keys={literal(keys)}", _dict("totals", dict(totals))]
-                return "add_up", "_summary", options
+                return "add_up", "_summary", [literal(table_name), *options]
+
+
+def _table_name(steps: Steps) -> str:
+    return steps[0].table if isinstance(steps[0], Read) else ""
+
+
+def _group_keys(steps: Steps) -> Iterator[tuple[str, tuple[str, ...]]]:
+    """The tables that these steps add up, each with its keys."""
+    for step in steps:
+        if isinstance(step, AddUp):
+            yield _table_name(steps), step.keys
+        elif isinstance(step, LookUp):
+            yield from _group_keys(step.other)
+
+
+def _with_callees(names: set[str]) -> set[str]:
+    """These functions of the script, and those that they call."""
+    calls = re.findall(r"(?<![.\w])(\w+)\((?!\))", "".join(_FUNCTIONS[name] for name in names))
+    called = names | (set(calls) & set(_FUNCTIONS))
+    return names if called == names else _with_callees(called)
 
 
 def _keywords(**arguments: str) -> list[str]:
@@ -172,7 +216,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.features.preparing import TondoError, {months}read_table
+from tondo.features.preparing import TondoError, {months}read_files
 
 PROJECT = Path(__file__).parent
 

@@ -9,70 +9,52 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.preparing import month_number, read_table
+from tondo.app.projects.draft.prepare_checks import check_blanks, check_groups, check_values, warn
+from tondo.features.preparing import month_number, read_files
 
 
-def check_files(folder: Path, tables: list[str]) -> None:
-    """Names the files that are not read, and stops at one such as orders_2025-02.csv."""
-    for path in sorted(folder.glob("[!._~]*")):
-        stem = path.name.partition(".")[0]
-        if stem in tables:
-            continue
-        name = "_".join("".join(c if c.isalpha() else " " for c in stem).casefold().split())
-        if name in tables:
-            raise SystemExit(f"{path} would not be read. Move it into the folder {folder / name}.")
-        print(f"Not read: {path}, which is not named {' or '.join(tables)}.")
-
-
-def read(folder: Path, name: str, schema: dict[str, Any], **options: Any) -> pa.Table:
-    """Reads the file NAME.csv (or another format), or the folder NAME."""
-    paths = sorted([*folder.glob(f"{name}.*"), *folder.glob(name)])
-    if not paths:
-        raise SystemExit(f"{folder} has no file or folder for the table {name}.")
-    return read_table(paths, schema, **options)
-
-
-def read_each(
+def read(
     folder: Path,
     name: str,
     schema: dict[str, Any],
     same: list[str] | None = None,
     per_file: list[str] | None = None,
+    added_up_by: list[str] | None = None,
     **options: Any,
 ) -> pa.Table:
-    """Reads the files in the folder NAME one by one.
+    """Reads the file NAME.csv (or another format), and then the files in the folder NAME.
 
-    The ids in `per_file` start again in each file, so they get its name as a prefix. A row is
-    dropped if a later file has one that is equal in the columns `same`.
+    A row is dropped if a later file has one that is equal in the columns `same`. The ids in
+    `per_file` start again in each file, so they get its name as a prefix.
     """
-    paths = sorted([*folder.glob(f"{name}.*"), *folder.glob(f"{name}/**/*.*")])
-    paths = [path for path in paths if path.is_file() and path.name[0] not in "._~"]
-    if not paths:
-        raise SystemExit(f"{folder} has no file or folder for the table {name}.")
+    parts, remarks = read_files(folder, name, schema, **options)
+    for text in remarks:
+        warn(text)
+    for column in per_file or ():
+        labels = {path: file_label(path.relative_to(folder), name) for path in parts}
+        parts = {path: prefix_ids(part, column, labels[path]) for path, part in parts.items()}
+    if same:
+        parts = drop_replaced(parts, same)
+    if added_up_by:
+        check_groups(parts, added_up_by)
+    return pa.concat_tables(parts.values()).combine_chunks()
+
+
+def drop_replaced(parts: dict[Path, pa.Table], same: list[str]) -> dict[Path, pa.Table]:
+    """Drops the rows that a later file repeats. Equal rows of one file are paired one by one."""
     seen: set[tuple[str, int]] = set()
-    parts = []
-    for path in reversed(paths):
-        try:
-            table = read_table([path], schema, **options)
-        except pa.ArrowInvalid as error:
-            if "at least one table" in str(error):  # the file has no rows
-                continue
-            raise
-        for column in per_file or ():
-            table = prefix_ids(table, column, file_label(path.relative_to(folder), name))
-        if not same:
-            parts.append(table)
-            continue
+    kept = dict(parts)
+    for path, table in reversed(parts.items()):
         counts: dict[str, int] = {}
         is_new = []
         for row in map(repr, zip(*(table[column].to_pylist() for column in same), strict=True)):
             counts[row] = counts.get(row, 0) + 1
             is_new.append((row, counts[row]) not in seen)
             seen.add((row, counts[row]))
-        parts.append(table.filter(pa.array(is_new, pa.bool_())))
-    if not parts:
-        raise SystemExit(f"The files of the table {name} have no rows.")
-    return pa.concat_tables(reversed(parts)).combine_chunks()
+        kept[path] = table.filter(pa.array(is_new, pa.bool_()))
+        if count := is_new.count(False):
+            print(f"Later files replace {count:,} of the rows of {path.name}.")
+    return kept
 
 
 def file_label(path: Path, name: str) -> str:
@@ -104,15 +86,20 @@ def drop_duplicates(table: pa.Table, columns: list[str]) -> pa.Table:
     first: dict[str, int] = {}
     for number, row in enumerate(zip(*(table[n].to_pylist() for n in columns), strict=True)):
         first.setdefault(repr(row), number)
+    if count := len(table) - len(first):
+        print(f"Dropped {count:,} duplicate rows.")
     return table.take(pa.array(first.values(), pa.int64()))
 
 
 def cast(table: pa.Table, column: str, dtype: str) -> pa.Table:
     """Converts a key to integers or to text."""
     values = table[column]
-    if pa.types.is_floating(values.type):
-        values = pc.if_else(pc.is_finite(values), values, None).cast(pa.int64())
-    values = values.cast(pa.string() if dtype == "str" else pa.int64())
+    try:
+        if pa.types.is_floating(values.type):
+            values = pc.if_else(pc.is_finite(values), values, None).cast(pa.int64())
+        values = values.cast(pa.string() if dtype == "str" else pa.int64())
+    except pa.ArrowInvalid as error:
+        raise SystemExit(f"Error: the key {column} must have whole numbers: {error}.") from None
     return table.set_column(table.column_names.index(column), column, values)
 
 
@@ -183,6 +170,10 @@ def add_time_of_day(table: pa.Table, column: str, clock: str, zone: str) -> pa.T
 
 def mark_filled(table: pa.Table, column: str) -> pa.Table:
     """Replaces a column by whether it has a value."""
+    if len(marks := table[column].drop_null().unique().to_pylist()) > 1:
+        raise SystemExit(
+            f"Error: {column} has {marks[:5]}. Use one mark for yes, and blank for no."
+        )
     return table.set_column(table.column_names.index(column), column, table[column].is_valid())
 
 
@@ -202,7 +193,7 @@ def add_period_end(table: pa.Table, column: str, start: str, period: str, zone: 
     return table.append_column(column, pc.if_else(is_exact, times, ends.cast(times.type)))
 
 
-def matching_rows(table: pa.Table, other: pa.Table, on: dict[str, str]) -> pa.Table:
+def matching_rows(table: pa.Table, other: pa.Table, name: str, on: dict[str, str]) -> pa.Table:
     """For each row of `table`, the row of `other` with the same key; nulls if there is none."""
     keys = [f"key{number}" for number in range(len(on))]
     rows, matches = (pa.array(range(len(each)), pa.int64()) for each in (table, other))
@@ -210,40 +201,57 @@ def matching_rows(table: pa.Table, other: pa.Table, on: dict[str, str]) -> pa.Ta
     right = pa.table([*(other[n] for n in on.values()), matches], [*keys, "match"])
     pairs = left.join(right, keys, join_type="left outer").sort_by("row")
     if len(pairs) > len(table):
-        raise SystemExit(f"Several rows have the same {' and '.join(on.values())}. Keep only one.")
+        raise SystemExit(
+            f"Error: several rows of {name} have the same {' and '.join(on.values())}. Keep one, "
+            f"or pass same={[*on.values()]} to read() in prepare.py, so that the last file wins."
+        )
+    if count := pairs["match"].null_count:
+        warn(f"{name} lacks the {' and '.join(on)} of {count:,} of {len(table):,} rows")
     return other.take(pairs["match"])
 
 
 def look_up(
-    table: pa.Table, other: pa.Table, on: dict[str, str], columns: dict[str, str]
+    table: pa.Table, other: pa.Table, name: str, on: dict[str, str], columns: dict[str, str]
 ) -> pa.Table:
     """Adds columns of another table; `columns` maps their new names to those in `other`."""
-    matches = matching_rows(table, other, on)
+    matches = matching_rows(table, other, name, on)
     for new, old in columns.items():
         table = table.append_column(new, matches[old])
     return table
 
 
 def drop_later(
-    table: pa.Table, other: pa.Table, on: dict[str, str], time: str, other_time: str
+    table: pa.Table, other: pa.Table, name: str, on: dict[str, str], time: str, other_time: str
 ) -> pa.Table:
     """Keeps the rows that are not later than the row of `other` that they belong to."""
-    return table.filter(pc.less_equal(table[time], matching_rows(table, other, on)[other_time]))
+    limits = matching_rows(table, other, name, on)[other_time]
+    kept = table.filter(pc.less_equal(table[time], limits))
+    if count := len(table) - len(kept):
+        warn(f"{count:,} rows do not count, as {time} is not known to be by {name}.{other_time}")
+    return kept
 
 
-def add_up(table: pa.Table, keys: list[str], totals: dict[str, tuple[str, ...]]) -> pa.Table:
+def add_up(
+    table: pa.Table, name: str, keys: list[str], totals: dict[str, tuple[str, ...]]
+) -> pa.Table:
     """One row for each key.
 
     A total is ("count",), ("count", COLUMN, VALUE), ("sum", COLUMN) or ("mean", COLUMN).
     """
     for key in keys:
+        check_blanks(table, name, key)
         table = table.filter(table[key].is_valid())
+    counts = [total[1:] for total in totals.values() if len(total) == 3]
+    for column in dict.fromkeys(column for column, _ in counts):
+        check_values(table, name, column, [value for each, value in counts if each == column])
     columns = {f"key{number}": table[key] for number, key in enumerate(keys)}
     groups, aggregates = list(columns), [("row", "min")]
     columns["row"] = pa.array(range(len(table)), pa.int64())
     for number, (function, *arguments) in enumerate(totals.values()):
         if function != "count":
             values = table[arguments[0]].cast(pa.float64(), safe=False)
+            if function == "sum" and (count := pc.sum(pc.is_inf(values)).as_py()):
+                warn(f"{count:,} infinite values of {name}.{arguments[0]} count as blank")
             values = pc.if_else(pc.is_finite(values), values, None)
         elif arguments:
             values = pc.equal(table[arguments[0]], arguments[1]).cast(pa.int64())
@@ -252,5 +260,5 @@ def add_up(table: pa.Table, keys: list[str], totals: dict[str, tuple[str, ...]])
         columns[f"total{number}"] = values.fill_null(0) if function == "count" else values
         aggregates.append((f"total{number}", "mean" if function == "mean" else "sum"))
     rows = pa.table(columns).group_by(groups, use_threads=False).aggregate(aggregates)
-    names = [*groups, *(f"{name}_{function}" for name, function in aggregates[1:])]
+    names = [*groups, *(f"{total}_{function}" for total, function in aggregates[1:])]
     return rows.sort_by("row_min").select(names).rename_columns([*keys, *totals])

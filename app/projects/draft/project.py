@@ -14,6 +14,7 @@ from tondo.app.projects.draft.assumptions import HEADING
 from tondo.app.projects.draft.calendar_features import calendar_notes
 from tondo.app.projects.draft.choices import Choices, choose
 from tondo.app.projects.draft.column_names import find_column
+from tondo.app.projects.draft.coverage import coverage_notes
 from tondo.app.projects.draft.damaged_cells import EXPORT_IN_FULL
 from tondo.app.projects.draft.dominant_keys import dominant_key_notes
 from tondo.app.projects.draft.duplicates import without_duplicates
@@ -100,7 +101,7 @@ def draft_project(
     originals = tables
     tables = with_ids_per_file(tables, predicted, guidance)
     tables = [without_overlap(t, guidance, is_main=t.name == main.name) for t in tables]
-    tables = [without_duplicates(table, guidance) for table in tables]
+    tables = distinct = [without_duplicates(table, guidance) for table in tables]
     tables = [t if t.name == main.name else with_period_starts(t) for t in tables]
     tables, timing = read_time_options(times, tables, predicted, guidance, is_forecast=ahead > 0)
     tables = [
@@ -114,7 +115,7 @@ def draft_project(
     _require_plain_sources(choices)
     texts = files(name, choices, question(choices.outcome))
     prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
-    script = PrepareFile(prepared, originals)
+    script = PrepareFile(prepared, originals, distinct)
     texts |= script.files if prepared else {}
     for path, text in texts.items():
         (folder / path).parent.mkdir(parents=True, exist_ok=True)
@@ -136,6 +137,7 @@ def draft_project(
         *(() if answer else answer_notes(choices.outcome)),
         *pending_label_notes(choices),
         *_incomplete_rows(choices),
+        *dict.fromkeys(coverage_notes(choices)),
         *file_notes,
         *_unread(tables),
         *(note for t in used for note in total_notes(t)),

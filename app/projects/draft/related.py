@@ -59,8 +59,9 @@ from tondo.app.projects.draft.snapshots import changes_with_outcome, has_some_da
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.app.projects.draft.time_option import TimeChoice
 from tondo.app.projects.draft.time_parts import is_calendar_part
-from tondo.app.projects.draft.version_conflicts import version_conflict_notes
+from tondo.app.projects.draft.version_conflicts import expiry_note, version_conflict_notes
 from tondo.app.projects.draft.views import Facts, History, fitting_windows, usual_window
+from tondo.features.clock import SystemClock
 from tondo.features.durations import DAY
 from tondo.training.leaks import TOO_GOOD
 
@@ -391,11 +392,9 @@ class Related:
         self._add_facts(table, join, validity.start, rows, reasons)
         for note in version_conflict_notes(table, join.other_columns, validity):
             self._screening.note(note)
-        if validity.has_gaps:
-            self._screening.note(
-                f"Some periods of {table.name} end before the next begins; their values are used "
-                "until then."
-            )
+        ends = numbers(take(table.columns[validity.end], rows))
+        moments = self._moments if self._time else SystemClock().now()
+        self._screening.note(expiry_note(table.name, validity.end, moments - ends))
         self._note_missing_time(table)
 
     def _add_summary(self, table: Table, join: Join, time: str = "") -> None:

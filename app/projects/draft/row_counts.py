@@ -56,7 +56,12 @@ def join_notes(
             if not set(join.pairs) & set(links.named_between(near.name, name)):
                 # Unlinking the column that others refer to would remove their links as well.
                 is_lookup = all(column.is_unique for column in theirs)
+                is_lookup = is_lookup and not _is_shared(near.name, ours[-1].name, routes)
                 table, columns = (near, ours) if is_lookup else (far, theirs)
                 options = (shlex.quote(f"{table.name}.{each.name}=none") for each in columns)
                 note += f" If that is wrong, add --link {' --link '.join(options)}."
             yield note
+
+
+def _is_shared(table: str, column: str, routes: Routes) -> bool:
+    return len({far for near, far in routes.followed if near == (table, column)}) > 1

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tondo.app.errors import BadInput
+from tondo.features.reading.file_order import file_order
 from tondo.features.reading.files import (
     COMPRESSED,
     KINDS,
@@ -78,7 +79,7 @@ def _has_data(path: Path) -> bool:
 
 
 def _files_in(folder: Path) -> Iterator[Path]:
-    for path in filter(_has_data, sorted(folder.iterdir())):
+    for path in filter(_has_data, sorted(folder.iterdir(), key=file_order)):
         yield from _files_in(path) if path.is_dir() else [path]
 
 
@@ -117,7 +118,8 @@ def _joined(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[
     if any(len(first & other) < _SHARED * len(first | other) for other in others):
         _require_headers([part.files[0] for part in parts], format)
         return parts
-    files = sorted((file for part in parts for file in part.files), key=lambda file: file.path)
+    files = [file for part in parts for file in part.files]
+    files.sort(key=lambda file: file_order(file.path.absolute()))
     return [TableFiles(name, files[0].path, files)]
 
 

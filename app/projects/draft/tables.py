@@ -24,7 +24,6 @@ from tondo.app.projects.draft.damaged_cells import (
     huge_number_notes,
 )
 from tondo.app.projects.draft.file_differences import (
-    range_notes,
     require_one_encoding,
     spelling_notes,
 )
@@ -38,6 +37,7 @@ from tondo.app.projects.draft.unread_times import UnreadTime
 from tondo.app.projects.draft.utc_columns import with_utc_columns
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn, Remarks, Unclear
+from tondo.features.reading.file_ranges import range_remarks
 from tondo.features.reading.files import DataFile, is_partition
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
@@ -219,7 +219,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
                 notes.append(f"{raw.name} is empty for {lacking[0].name}{more}: no such column.")
     by_file, final, remarks = _typed(files, findings, reading, optional)
     rows = pa.concat_tables(by_file.values())
-    notes += range_notes(by_file)
+    notes += [f"Check: {text}." for text in range_remarks(by_file)]
     for file in (file for file in files if file.path in by_file):
         notes += huge_number_notes(file.name, by_file[file.path])
         notes += fractional_id_notes(file.name, by_file[file.path])

@@ -17,8 +17,8 @@ from tondo.features.durations import DAY
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import BadColumn, Column, Unclear
 from tondo.features.reading.format import ORDERS, SERIAL, UNITS
+from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.stamps import are_stamps
-from tondo.training.leaks import is_named_like_an_id
 
 _TURNED = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
 _DATE = (

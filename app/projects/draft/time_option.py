@@ -32,9 +32,10 @@ class TimeChoice:
 
     def require_certain(self, table: Table, *, is_main: bool) -> None:
         """Raises BadInput if a table that is used without a time may have one after all."""
-        if table.name in self.timeless or not table.unread_times:
+        doubts = [each for each in table.unread_times if not (is_main and each.may_be_category)]
+        if table.name in self.timeless or not doubts:
             return
-        unread = table.unread_times[0]
+        unread = doubts[0]
         option = "none" if is_main else shlex.quote(f"{table.name}=none")
         effect = "the model is tested on random rows" if is_main else "all its rows count"
         raise BadInput(

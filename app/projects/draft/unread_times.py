@@ -38,6 +38,12 @@ _DATE_INSIDE = (
     r"^\PL{0,3}(19|20)\d\d ?[-/.年년] ?\d\d? ?[-/.月월] ?\d\d?(\D.{0,20})?$"
     r"|^\PL{0,3}\d\d?[-/ ]\pL{3,9}[-/ ](19|20)\d\d.{0,20}$|^/Date\(-?\d+"
 )
+_PART = r"([qhpwm]|wk|cw|kw) ?\d\d?|\d[qh]|spring|summer|fall|autumn|winter"
+_PERIOD = (
+    rf"(?i)^({_PART})[-/ ']*(fy ?{_YEAR}|(19|20)\d\d)$|^(q[1-4]|[1-4]q)[-/ ']+\d\d$"
+    rf"|^(19|20)\d\d([-/ ]*({_PART})|[-/]{_YEAR})$|^fy ?'?{_YEAR}([-/]\d\d)?([-/ ]*({_PART}))?$"
+)
+"""Fiscal years, seasons and terms, such as FY26, Q3 FY26, 2025/26 and Fall 2025."""
 _FEWEST_TIMES = 10
 _SAMPLE = 1_000
 _FEWEST_MONTHS = 3
@@ -48,12 +54,13 @@ class UnreadTime:
     """A column that may be the time of a table's rows, but was not read as one.
 
     ``problem`` says why, and ``remedy`` how to have it read. An empty remedy means that it is
-    enough to name the column with ``--time``.
+    enough to name the column with ``--time``. Periods such as Fall 2025 ``may_be_category``.
     """
 
     column: str
     problem: str
     remedy: str = ""
+    may_be_category: bool = False
 
     def hint(self, table: str = "") -> str:
         """What to do if it is a time; ``table`` is needed unless it has the column to predict."""
@@ -90,13 +97,17 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
         return None  # years and times of day are combined with other columns later
     is_named = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
     matches = texts.filter(pc.match_substring_regex(texts, r"\d" if is_named else _DATE_INSIDE))
-    if len(matches) < max(_FEWEST_TIMES, MOSTLY * len(texts)):
+    periods = texts.filter(pc.match_substring_regex(texts, _PERIOD))
+    if are_periods := len(periods) >= max(2, MOSTLY * len(texts)):
+        matches = periods
+    elif len(matches) < max(_FEWEST_TIMES, MOSTLY * len(texts)):
         return None
     return UnreadTime(
         raw.name,
         f"{raw.files[0].name}: {raw.name} has values such as {matches[0].as_py()!r}, which cannot "
         "be read as times",
         "If it is a time, write it like 2025-01-31 or 2025-01-31 14:30.",
+        may_be_category=are_periods,
     )
 
 

@@ -10,6 +10,19 @@ from tondo.app.projects.draft.event_times import Validity
 from tondo.app.projects.draft.measures import key_codes, numbers
 from tondo.app.projects.draft.tables import Table
 from tondo.features.durations import DAY
+from tondo.training.package.arrays import Floats
+
+
+def expiry_note(table: str, end: str, overdue: Floats) -> str:
+    """A warning if rows get versions that have expired, ``overdue`` µs ago; otherwise ""."""
+    is_expired = overdue >= DAY  # the last day may be included
+    if not is_expired.any():
+        return ""
+    return (
+        f"Check: {100 * is_expired.mean():.3g}% of the rows get values of {table} whose {end} has "
+        "passed, as a version holds until the next one begins. To end it, add a row with empty "
+        f"values that begins at its {end}, and run init again."
+    )
 
 
 def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) -> Iterator[str]:

@@ -1,0 +1,85 @@
+"""Finds files whose values suggest another unit or time zone than the rest of their table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from itertools import pairwise
+from pathlib import Path
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from tondo.features.durations import DAY
+from tondo.features.reading.names import is_named_like_an_id
+
+Floats = npt.NDArray[np.float64]
+_FEWEST_NUMBERS, _FEWEST_TIMES = 10, 50
+_OTHER_SCALE = 8
+"""The factor between two medians from which they suggest different units."""
+_DAILY_RHYTHM, _SHIFT_HOURS = 0.5, 1.5
+"""How concentrated times of day must be (0 to 1), and how far apart, to suggest two zones."""
+
+
+def range_remarks(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
+    """Remarks on columns whose numbers have another size, or times another hour, in some file."""
+    if len(rows_by_file) < 2:
+        return
+    for field in next(iter(rows_by_file.values())).schema:
+        is_time = pa.types.is_timestamp(field.type)
+        is_number = pa.types.is_integer(field.type) or pa.types.is_floating(field.type)
+        if not (is_time or (is_number and not is_named_like_an_id(field.name))):
+            continue
+        values = {}
+        for path, rows in rows_by_file.items():
+            known = rows[field.name].drop_null()
+            floats = np.asarray(known.cast(pa.int64()) if is_time else known, np.float64)
+            values[path] = floats[np.isfinite(floats)]
+        yield from (_hour_notes if is_time else _scale_notes)(field.name, values)
+
+
+def differ_in_scale(small: Floats, large: Floats) -> bool:
+    """Whether two samples of positive numbers are so far apart that their units may differ."""
+    is_apart = np.quantile(small, 0.75) < np.quantile(large, 0.25)
+    is_counter = np.ptp(small) == len(small) - 1
+    return bool(np.median(large) >= _OTHER_SCALE * np.median(small) and is_apart and not is_counter)
+
+
+def _scale_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
+    sizes = {path: np.abs(numbers[numbers != 0]) for path, numbers in values.items()}
+    medians = {
+        path: float(np.median(numbers))
+        for path, numbers in sizes.items()
+        if len(np.unique(numbers)) >= _FEWEST_NUMBERS
+    }
+    ranked = sorted(medians, key=lambda path: medians[path])
+    # Growth fills the range between the smallest and the largest; a change of unit leaves a gap.
+    for low, high in pairwise(ranked):
+        if differ_in_scale(sizes[low], sizes[high]):
+            yield (
+                f"{name} is typically {medians[low]:,.6g} in {low.name}, but "
+                f"{medians[high]:,.6g} in {high.name}. If their units or decimal signs differ, "
+                "correct the files"
+            )
+            return
+
+
+def _hour_notes(name: str, values: Mapping[Path, Floats]) -> Iterator[str]:
+    # As points on a circle, 23:00 and 01:00 have their mean at midnight.
+    means = {
+        path: np.exp(2j * np.pi * (times % DAY) / DAY).mean()
+        for path, times in values.items()
+        if len(times) >= _FEWEST_TIMES and np.ptp(times) > 2 * DAY and np.ptp(times % DAY)
+    }
+    paths = [path for path, mean in means.items() if abs(mean) > _DAILY_RHYTHM]
+    for before, after in pairwise(paths):
+        hours = np.angle(means[after] / means[before]) * 12 / np.pi
+        noise = 12 / np.sqrt(min(len(values[before]), len(values[after])))
+        if abs(hours) > _SHIFT_HOURS + noise:
+            direction = "later" if hours > 0 else "earlier"
+            yield (
+                f"{name} is about {abs(hours):.0f} hours {direction} "
+                f"in the day in {after.name} than in {before.name}. If their time zones differ, "
+                "write the times with an offset, like 2025-01-31T10:00:00+01:00"
+            )
+            return
