@@ -19,6 +19,7 @@ from tondo.features.reading.file_order import file_order
 from tondo.features.reading.file_ranges import range_remarks
 from tondo.features.reading.files import DataFile, data_files, omission_remarks
 from tondo.features.reading.format import Format
+from tondo.features.reading.names import header_remarks
 from tondo.features.reading.spelled_dates import month_number
 from tondo.features.reading.table import TypedRows
 
@@ -37,7 +38,7 @@ def read_table(
     paths = [paths] if isinstance(paths, str | Path) else paths
     parts = []
     for file in data_files(paths):
-        table, remarks = _read_file(file, schema, Format(**options))
+        table, remarks = _read(_open(file, schema, options))
         parts.append(table)
         for text in remarks:
             warnings.warn(text, stacklevel=3)
@@ -62,17 +63,24 @@ def read_files(
     files = [file for file in data_files(paths) if not file.name.startswith("~$")]  # Excel's locks
     files.sort(key=lambda file: (file.path.parent != folder, file_order(file.path)))
     parts, remarks = {}, [*omission_remarks(paths)]
+    headers: dict[str, dict[str, str]] = {column: {} for column in schema}
     for file in files:
-        parts[file.path], own = _read_file(file, schema, Format(**options))
+        rows = _open(file, schema, options)
+        parts[file.path], own = _read(rows)
         remarks += own
+        for column, header in rows.names.items():
+            headers[column][str(file.path)] = header
+    remarks += [text for each in headers.values() for text in header_remarks(each)]
     return parts, [*remarks, *range_remarks(parts)]
 
 
-def _read_file(
-    file: DataFile, schema: Mapping[str, Any], format: Format
-) -> tuple[pa.Table, list[str]]:
-    schema = {name: dtype_of(kind) for name, kind in schema.items()}
-    rows = TypedRows.of(file, schema, format)
+def _open(file: DataFile, schema: Mapping[str, Any], options: Mapping[str, Any]) -> TypedRows:
+    types = {name: dtype_of(kind) for name, kind in schema.items()}
+    return TypedRows.of(file, types, Format(**options))
+
+
+def _read(rows: TypedRows) -> tuple[pa.Table, list[str]]:
+    file, schema = rows.file, rows.schema
     # A JSON file has no header: an object may leave out any field.
     if file.kind != "json" and (missing := sorted(set(schema) - set(rows.columns))):
         raise BadInput(

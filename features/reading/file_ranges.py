@@ -1,4 +1,4 @@
-"""Finds files whose values suggest another unit or time zone than the rest of their table."""
+"""Finds files whose values suggest other units, codes or time zones than the rest."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from tondo.features.durations import DAY
 from tondo.features.reading.names import is_named_like_an_id
+from tondo.features.reading.value_changes import abrupt_change
 
 Floats = npt.NDArray[np.float64]
 _FEWEST_NUMBERS, _FEWEST_TIMES = 10, 50
@@ -22,20 +23,36 @@ _DAILY_RHYTHM, _SHIFT_HOURS = 0.5, 1.5
 
 
 def range_remarks(rows_by_file: Mapping[Path, pa.Table]) -> Iterator[str]:
-    """Remarks on columns whose numbers have another size, or times another hour, in some file."""
+    """Remarks on columns whose values differ in some file: in size, hour, or distribution."""
     if len(rows_by_file) < 2:
         return
-    for field in next(iter(rows_by_file.values())).schema:
-        is_time = pa.types.is_timestamp(field.type)
-        is_number = pa.types.is_integer(field.type) or pa.types.is_floating(field.type)
-        if not (is_time or (is_number and not is_named_like_an_id(field.name))):
-            continue
-        values = {}
-        for path, rows in rows_by_file.items():
-            known = rows[field.name].drop_null()
-            floats = np.asarray(known.cast(pa.int64()) if is_time else known, np.float64)
-            values[path] = floats[np.isfinite(floats)]
-        yield from (_hour_notes if is_time else _scale_notes)(field.name, values)
+    for name in next(iter(rows_by_file.values())).column_names:
+        columns = {path: rows[name].combine_chunks() for path, rows in rows_by_file.items()}
+        yield from [*_unit_notes(name, columns)] or _change_notes(name, columns)
+
+
+def _unit_notes(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
+    kind = next(iter(columns.values())).type
+    is_time = pa.types.is_timestamp(kind)
+    is_number = pa.types.is_integer(kind) or pa.types.is_floating(kind)
+    if not (is_time or (is_number and not is_named_like_an_id(name))):
+        return
+    values = {}
+    for path, column in columns.items():
+        known = column.drop_null()
+        floats = np.asarray(known.cast(pa.int64()) if is_time else known, np.float64)
+        values[path] = floats[np.isfinite(floats)]
+    yield from (_hour_notes if is_time else _scale_notes)(name, values)
+
+
+def _change_notes(name: str, columns: Mapping[Path, pa.Array]) -> Iterator[str]:
+    for old, new in pairwise(columns):
+        if change := abrupt_change(columns[old], columns[new], is_id=is_named_like_an_id(name)):
+            yield (
+                f"between {old.name} and {new.name}, {name} {change.text}. If the files write it "
+                "differently, correct them"
+            )
+            return
 
 
 def differ_in_scale(small: Floats, large: Floats) -> bool:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -59,6 +59,19 @@ def is_index(name: str) -> bool:
 def plain(name: str) -> str:
     """Normalizes a name, so that ``Order ID``, ``order-id`` and ``ORDER_ID`` are equal."""
     return re.sub(r"[\W_]+", "_", name).strip("_").casefold()
+
+
+def header_remarks(headers: Mapping[str, str]) -> Iterator[str]:
+    """A remark if the headers of one column, by file, differ in a symbol such as $, % or <."""
+    examples: dict[str, str] = {}
+    for file, header in headers.items():
+        symbols = [c for c in header if c in "%‰#" or unicodedata.category(c).startswith("S")]
+        examples.setdefault("".join(symbols), f"{header!r} in {file}")
+    if len(examples) > 1:
+        yield (
+            f"{' and '.join(examples.values())} are read as one column. If they differ in unit or "
+            "meaning, convert the values or rename a column"
+        )
 
 
 def flattened(schema: pa.Schema) -> tuple[Sequence[str], Sequence[str], pa.Schema]:

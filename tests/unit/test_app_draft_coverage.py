@@ -49,3 +49,31 @@ def test_fiscal_periods_are_not_added_up_unasked(tmp_path, form):
     stats = pd.DataFrame(rows, columns=["customer_id", "term", "spent"])
     with pytest.raises(BadInput, match="--time stats=none"):
         _init(tmp_path, orders=_orders(), stats=stats)
+
+
+@pytest.mark.parametrize("month", [4, 7, 10])
+@pytest.mark.parametrize("column", ["", "customer_id", "amount", "kg", "channel", "returned"])
+def test_a_new_way_of_recording_is_named(tmp_path, column, month):
+    """A trend and a season are not."""
+    random = np.random.default_rng(month)
+    orders = pd.concat([_orders()] * 5, ignore_index=True)
+    orders["ordered_at"] += pd.to_timedelta(random.integers(0, 86400, 3_000), "s")
+    day = orders.ordered_at.dt.day_of_year
+    orders = orders.assign(
+        customer_id=[f"C{n}" for n in random.integers(0, 300, 3_000)],
+        amount=random.gamma(3, 30, 3_000) + day / 3,
+        kg=random.gamma(4, 1, 3_000),
+        degrees=10 * np.sin(day / 58) + random.normal(20, 3, 3_000),
+        channel=random.choice(["web", "app", "shop"], 3_000),
+        returned=random.random(3_000) < 0.2,
+    )
+    later = {
+        "customer_id": "X" + orders.customer_id,
+        "amount": -orders.amount,
+        "kg": 2.2 * orders.kg,
+        "channel": orders.channel.str[0],
+        "returned": ~orders.returned,
+    }
+    if column:
+        orders[column] = orders[column].mask(orders.ordered_at.dt.month >= month, later[column])
+    assert (f"Check: in orders, {column}" in _init(tmp_path, orders=orders)) == bool(column)

@@ -238,3 +238,23 @@ def test_versions_with_two_keys_are_linked_by_both(tmp_path):
     prices["valid_to"] = prices.groupby([*keys]).valid_from.shift(-1)
     orders = _orders().assign(**{name: random.choice(ids, 600) for name, ids in keys.items()})
     assert _init(tmp_path, orders=orders, prices=prices).count("from prices, as of") == 1
+
+
+@pytest.mark.parametrize("header", ["Amount (€)", "Amount %", "Amount", "AMOUNT $"])
+def test_headers_with_other_symbols_are_named(tmp_path: Path, header: str) -> None:
+    """Case and brackets do not matter."""
+    first = _orders()[:300].rename(columns={"amount": "Amount ($)"})
+    second = _orders()[300:].rename(columns={"amount": header})
+    output = _init(tmp_path, orders_1=first, orders_2=second)
+    assert ("are read as one column" in output) == ("$" not in header)
+
+
+def test_ids_with_dots_or_letters_stay_text(tmp_path: Path) -> None:
+    """As numbers, 1.1 and 1.10 would be one customer, and V57 would be lost."""
+    orders = _orders().assign(illness=["V57", *(100 + n % 40 for n in range(599))])
+    orders["customer_id"] = [f"{n // 20 + 1}.{n % 20}" for n in orders.customer_id]
+    orders.to_csv(file := tmp_path / "orders.csv", index=False)
+    draft_project(tmp_path / "p", "p", [file], "returned", format=Format(), ids="illness")
+    text = (tmp_path / "p/definitions.py").read_text()
+    assert '"customer_id": str' in text
+    assert '"illness": str' in text

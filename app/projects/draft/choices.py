@@ -324,7 +324,9 @@ def _note_unplanned(
     past = {name for each in histories if each.table.name == main.name for name in each.numbers}
     for name in names:
         why = "it may not be known that far ahead"
-        if name in past:
+        if is_calendar_part(name):
+            why = "it seems to be part of the row's time"
+        elif name in past:
             why += ", so only its past is used"
         elif len(past) >= _MOST_NUMBERS and is_number(main.columns[name]):
             why += (

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 
 import numpy as np
+import pyarrow as pa
 
 from tondo.app.projects.draft.choices import Choices
 from tondo.app.projects.draft.future_times import is_plausible
@@ -13,15 +14,17 @@ from tondo.app.projects.draft.measures import Ints, Mask, is_number, matching_ro
 from tondo.app.projects.draft.periods import labeled_times
 from tondo.app.projects.draft.preparing import columns_of
 from tondo.app.projects.draft.tables import Table
+from tondo.app.projects.draft.time_parts import is_calendar_part
 from tondo.app.projects.draft.views import Facts
 from tondo.features.durations import DAY
 from tondo.features.reading.file_ranges import differ_in_scale
+from tondo.features.reading.value_changes import abrupt_change
 from tondo.training.package.arrays import Floats
 
 _NOTABLE = 0.03
 """The share of the rows, or of the time, that a hole must cover."""
 _IMPROBABLE = 1e-9
-_SLICES, _SLICE_ROWS = 20, 30
+_SLICES, _SLICE_ROWS, _CUTS = 20, 30, 25
 
 
 def coverage_notes(choices: Choices) -> Iterator[str]:
@@ -30,8 +33,9 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
     if not time or not len(predictions := labeled_times(main.columns[time], choices.outcome)):
         return
     yield from _hole_notes(main, time, predictions)
-    inputs = [name for name in choices.inputs if name not in choices.categories]
-    yield from _column_notes(main, time, [choices.outcome.column.name, *inputs])
+    ids = [*choices.categories, *(name for view in choices.views for name in view.columns)]
+    past = [n for each in choices.histories if each.table.name == main.name for n in each.numbers]
+    yield from _column_notes(main, time, [choices.outcome.column.name, *choices.inputs, *past], ids)
     for view in choices.views:
         table = view.table
         if isinstance(view, Facts):
@@ -43,7 +47,9 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
                 )
         else:
             yield from _hole_notes(table, view.time, predictions)
-            yield from _column_notes(table, view.time, [*view.numbers, *view.categories])
+            if table.name != main.name:
+                names = [*view.numbers, *view.categories]
+                yield from _column_notes(table, view.time, names, [*view.keys])
 
 
 def _hole_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
@@ -74,14 +80,39 @@ def _hole_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
         )
 
 
-def _column_notes(table: Table, time: str, names: list[str]) -> Iterator[str]:
-    times = numbers(table.columns[time])
-    for column in columns_of(table, names):
-        label = f"{table.name}.{column.name}"
+def _column_notes(table: Table, time: str, names: list[str], ids: list[str]) -> Iterator[str]:
+    times, changes = numbers(table.columns[time]), []
+    rows = np.flatnonzero(is_plausible(times))
+    rows = rows[np.argsort(times[rows], kind="stable")]
+    for column in columns_of(table, [*dict.fromkeys([*names, *ids])]):
+        is_id = column.name in ids
+        change = ""
         if period := _longest_run(times, np.asarray(column.values.is_null(nan_is_null=True))):
-            yield f"Check: {label} is empty in all rows {period}."
-        if is_number(column) and (change := _scale_change(times, numbers(column))):
-            yield f"Check: {label} {change}. If its unit has changed, correct the file."
+            change = f"is empty in all rows {period}"
+        elif is_number(column) and not is_id:
+            change = _scale_change(times, numbers(column))
+        change = change or _largest_change(times[rows], column.values.take(rows), is_id=is_id)
+        if change and not is_calendar_part(column.name):
+            changes.append(f"{column.name} {change}")
+    if changes:
+        yield (
+            f"Check: in {table.name}, {'; '.join(changes)}. If the way of recording it has "
+            "changed, correct the file."
+        )
+
+
+def _largest_change(times: Floats, values: pa.Array, *, is_id: bool) -> str:
+    """Describes the most abrupt change in values that are sorted by time; "" if there is none."""
+    cuts = np.unique(np.searchsorted(times, times[:: max(1, len(times) // _CUTS)]))
+    width, changes = len(times) // 5, []
+    for cut in cuts:
+        # The change lies anywhere near a cut, so the rows next to it are skipped.
+        end = min(len(times), cut + len(times) // _CUTS)
+        start = np.searchsorted(times, times[max(0, cut - width)])
+        stop = np.searchsorted(times, times[min(len(times) - 1, end + width)], "right")
+        if change := abrupt_change(values[start:cut], values[end:stop], is_id=is_id):
+            changes.append((change.size, f"{change.text} around {_date(times[cut])}"))
+    return max(changes)[1] if changes else ""
 
 
 def _longest_run(times: Floats, is_missing: Mask) -> str:

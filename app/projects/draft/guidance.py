@@ -72,6 +72,15 @@ def read_guidance(
     def find(spelling: str, option: str, among: Sequence[Table]) -> ColumnName:
         return find_option_column(among, predicted, spelling, option)
 
+    def key_column(spelling: str) -> str:
+        table, name = find(spelling, "--key", tables)
+        if table != main.name:
+            raise BadInput(
+                f"--key needs a column of {main.name}, but {name} is in {table}",
+                f"Join that column to the file of {main.name}.",
+            )
+        return name
+
     links: list[tuple[ColumnName, ColumnName]] = []
     unlinked: set[ColumnName] = set()
     for text in link:
@@ -99,7 +108,7 @@ def read_guidance(
         )
     whole = {table.name for table in tables if table is not main} - set(main.columns)
     return Guidance(
-        key=tuple(dict.fromkeys(find(name, "--key", [main])[1] for name in listed(key))),
+        key=tuple(dict.fromkeys(key_column(name) for name in listed(key))),
         links=tuple(links),
         unlinked=frozenset(unlinked),
         keep=frozenset(

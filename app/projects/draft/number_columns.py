@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 from tondo.app.errors import BadInput
 from tondo.app.projects.draft.damaged_cells import ROUNDED
 from tondo.app.projects.draft.findings import MOSTLY, RARE, Finding, Values
-from tondo.app.projects.draft.key_names import may_be_a_count, may_say_id
+from tondo.app.projects.draft.key_names import may_be_a_count, may_say_id, says_id
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.cells import without_unit
@@ -62,7 +62,10 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
         return None
     if is_named_like_an_id(raw.name) and bare.share(ROUNDED):
         return Finding("str")
-    if _CODE_NAME.search(raw.name) and bare.share(r"^\d+\.\d*[1-9]\d*$") > RARE:
+    if raw.is_code and values.share(r"^\s*-?\d+(?:\.0)?\s*$") < 1:
+        return Finding("str")
+    is_code = _CODE_NAME.search(raw.name) or _has_dotted_ids(raw.name, bare)
+    if is_code and bare.share(r"^\d+\.\d*[1-9]\d*$") > RARE:
         return Finding("str")  # as numbers, the versions 3.1 and 3.10 would be one
     column = replace(
         column, format=replace(column.format, units={raw.name: unit} if unit else None)
@@ -110,12 +113,19 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     return finding
 
 
+def _has_dotted_ids(name: str, values: Values) -> bool:
+    """Whether an id has parts, as 12.3 has. In 12.345, the dot may separate thousands."""
+    is_named = says_id(name) and is_named_like_an_id(name)
+    return is_named and values.share(r"^\d+\.(?:\d\d?|\d{4,})$") > 1 - MOSTLY
+
+
 def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
-    """A warning if two of a few distinct texts are one number, like the versions 3.1 and 3.10."""
-    if len(texts) > _MOST_CODES:
-        return []
+    """A warning if two distinct texts are one number, like the versions 3.1 and 3.10."""
+    if len(texts) > _MOST_CODES and len(raw.files) > 1:
+        return []  # each file may round in its own way
     spellings: dict[str, str] = {}
-    for text in sorted(texts.filter(pc.match_substring_regex(texts, r"^\d+\.\d+$")).to_pylist()):
+    dotted = texts.filter(pc.match_substring_regex(texts, r"^\d+\.\d+$"))[: 10 * _SAMPLE]
+    for text in sorted(dotted.to_pylist()):
         if (other := spellings.setdefault(text.rstrip("0"), text)) != text:
             note = (
                 f"Check: {raw.name} has {other!r} and {text!r} ({raw.place_of(text)}), which are "

@@ -20,7 +20,7 @@ from tondo.app.projects.draft.dominant_keys import dominant_key_notes
 from tondo.app.projects.draft.duplicates import without_duplicates
 from tondo.app.projects.draft.file_names import file_name_notes
 from tondo.app.projects.draft.future_times import future_notes
-from tondo.app.projects.draft.guidance import Ask, no_answer, read_guidance
+from tondo.app.projects.draft.guidance import Ask, listed, no_answer, read_guidance
 from tondo.app.projects.draft.key_options import with_key_options
 from tondo.app.projects.draft.label_options import with_blanks_as_no
 from tondo.app.projects.draft.open_periods import with_period_starts
@@ -81,7 +81,8 @@ def draft_project(
     Raises BadInput or NotFound, and then writes nothing.
     """
     times = [text for text in _several(time) if text]
-    tables = read_tables(data, format, named_columns(times), predict)
+    codes = listed(_several(ids))
+    tables = read_tables(data, format, named_columns(times), predict, codes)
     # Before the project is written, as it may be inside a folder of the data.
     file_notes = [*unread_file_notes(data, (file for table in tables for file in table.files))]
     main, label = find_column(tables, predict or _asked(tables, ask), "--predict")

@@ -45,7 +45,8 @@ class RawColumn:
     ``header`` is its name in the first of ``files``, which are those that have it. Its values are
     in ``parts`` where they are text, and in ``typed`` otherwise. ``is_text`` means that a file has
     stored them as categories. ``has_numbers`` means that some of the texts are numbers or booleans
-    in JSON. ``problem`` is the reason why it cannot be read at all.
+    in JSON. ``problem`` is the reason why it cannot be read at all. ``headers`` has its name
+    in each file. ``is_code`` means that ``--id`` names it.
     """
 
     name: str
@@ -57,6 +58,8 @@ class RawColumn:
     is_text: bool = False
     has_numbers: bool = False
     problem: str = ""
+    headers: dict[str, str] = field(default_factory=dict)
+    is_code: bool = False
 
     @property
     def nbytes(self) -> int:
@@ -136,6 +139,7 @@ def _headers(
         own = name if name and counts[name] == 1 else header
         column = columns.setdefault(own, RawColumn(own, header))
         column.files.append(file)
+        column.headers[str(file.path)] = header
         if headers.count(header) > 1:
             column.problem = f"{file.name} has it twice. Rename one of them."
         elif not name:

@@ -40,6 +40,7 @@ from tondo.features.reading.column import BadColumn, Remarks, Unclear
 from tondo.features.reading.file_ranges import range_remarks
 from tondo.features.reading.files import DataFile, is_partition
 from tondo.features.reading.format import Format
+from tondo.features.reading.names import header_remarks
 from tondo.features.reading.table import TypedRows
 
 SERIES = "series"
@@ -165,13 +166,17 @@ class Table:
 
 
 def read_tables(
-    paths: Iterable[Path], format: Format, time: str | Sequence[str] = "", predict: str = ""
+    paths: Iterable[Path],
+    format: Format,
+    time: str | Sequence[str] = "",
+    predict: str = "",
+    codes: Sequence[str] = (),
 ) -> list[Table]:
     """The tables in files and folders; see ``table_files``.
 
     ``time`` and ``predict`` are the columns that the user named, if any; numbers in the first are
-    read as times. Raises NotFound for a missing path, and BadInput for files that cannot be read or
-    whose values are ambiguous.
+    read as times. The columns ``codes`` are text unless they have only integers. Raises NotFound
+    for a missing path, and BadInput for files that cannot be read or whose values are ambiguous.
     """
     groups = table_files(paths, format)
     names = [group.name for group in groups]
@@ -181,7 +186,10 @@ def read_tables(
     if not groups:
         raise BadInput("there are no data files", "Name them with --data.")
     times = [time] if isinstance(time, str) else time
-    return [_read(each, format, _naming(each, *times), _naming(each, predict)) for each in groups]
+    return [
+        _read(each, format, _naming(each, *times), _naming(each, predict), _naming(each, *codes))
+        for each in groups
+    ]
 
 
 def _naming(group: TableFiles, *spellings: str) -> IsNamed:
@@ -190,11 +198,15 @@ def _naming(group: TableFiles, *spellings: str) -> IsNamed:
     )
 
 
-def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNamed) -> Table:
+def _read(
+    group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNamed, is_code: IsNamed
+) -> Table:
     files = group.files
     if not any(file.kind == "workbook" for file in files):
         format = replace(format, sheet=None)
     raws = raw_columns(files, format)
+    for raw in raws:
+        raw.is_code = is_code(raw)
     require_one_encoding(raws, format.encoding)
     inferred = table_types(raws, format, is_time, is_outcome)
     findings, notes = inferred.findings, inferred.notes
@@ -205,6 +217,7 @@ def _read(group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNam
     optional, scientific = [], {}
     for raw in raws:
         notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
+        notes += [f"Check: {text}." for text in header_remarks(raw.headers)]
         notes += damaged_code_notes(raw, findings[raw.name])
         if findings[raw.name].dtype == "float" and (cell := first_cell(raw, SCIENTIFIC)):
             scientific[raw.name] = cell
