@@ -13,6 +13,7 @@ from tondo.app.projects.draft.future_times import is_plausible
 from tondo.app.projects.draft.measures import Ints, Mask, is_number, matching_rows, numbers
 from tondo.app.projects.draft.periods import labeled_times
 from tondo.app.projects.draft.preparing import columns_of
+from tondo.app.projects.draft.sentinels import real_times
 from tondo.app.projects.draft.tables import Table
 from tondo.app.projects.draft.time_parts import is_calendar_part
 from tondo.app.projects.draft.views import Facts
@@ -32,6 +33,7 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
     main, time = choices.main, choices.time
     if not time or not len(predictions := labeled_times(main.columns[time], choices.outcome)):
         return
+    predictions = real_times(predictions)
     yield from _hole_notes(main, time, predictions)
     ids = [*choices.categories, *(name for view in choices.views for name in view.columns)]
     past = [n for each in choices.histories if each.table.name == main.name for n in each.numbers]
@@ -54,8 +56,7 @@ def coverage_notes(choices: Choices) -> Iterator[str]:
 
 def _hole_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
     """A warning if a table starts late, ends early, or pauses much longer than it usually does."""
-    times = table.columns[time].times
-    times = np.unique(times[is_plausible(times)])
+    times = np.unique(real_times(table.columns[time].times))
     if len(times) < 2:
         return
     gaps = np.diff(times)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from tondo.app.projects.draft.choices import Choices
-from tondo.app.projects.draft.future_times import is_plausible
+from tondo.app.projects.draft.sentinels import real_times
 from tondo.features.durations import DAY
 
 _FEW_ROWS = 5_000
@@ -48,7 +48,6 @@ def half_life_days(choices: Choices) -> int:
     """
     if choices.by:
         return 0
-    times = choices.main.columns[choices.time].times
-    times = times[is_plausible(times)]
+    times = real_times(choices.main.columns[choices.time].times)
     days = int(times.max() - times.min()) // DAY
     return days // 2 if days >= 7 else 0

@@ -28,6 +28,7 @@ from tondo.app.projects.draft.outcomes import Outcome, answer_notes
 from tondo.app.projects.draft.overlaps import without_overlap
 from tondo.app.projects.draft.pending_labels import pending_label_notes
 from tondo.app.projects.draft.prepare_file import RAW, PrepareFile
+from tondo.app.projects.draft.qualifiers import qualifier_notes
 from tondo.app.projects.draft.restarting_ids import with_ids_per_file
 from tondo.app.projects.draft.revised_rows import revised_row_notes
 from tondo.app.projects.draft.row_counts import gap_note, incomplete_row_notes
@@ -144,6 +145,7 @@ def draft_project(
         *(note for t in used for note in total_notes(t)),
         *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
         *(note for t in used for note in revised_row_notes(t, is_main=t.name == main.name)),
+        *dict.fromkeys(qualifier_notes(choices, used)),
         *dominant_key_notes(choices),
         *(n for table, at in _event_tables(choices) for n in early_time_notes(table, at)),
         *future_notes(choices.sources().values()),
@@ -212,7 +214,10 @@ def _decided(choices: Choices) -> Iterator[str]:
         yield f"Requests supply {', '.join(choices.inputs)}."
     for history in choices.histories:
         keys = " and ".join(history.columns)
-        yield f"The platform knows what {history.table.name} had for the same {keys}."
+        ways = [h for h in choices.histories if h.table.name == history.table.name]
+        has_roles = sum(each.columns == history.columns for each in ways) > 1
+        role = f", as its {' and '.join(history.keys)}" if has_roles else ""
+        yield f"The platform knows what {history.table.name} had for the same {keys}{role}."
     for facts in choices.facts:
         known = ", ".join(facts.features) or "whether there is a row"
         when = f", as of {facts.time}" if facts.time else ""

@@ -8,7 +8,7 @@ import numpy as np
 
 from tondo.app.projects.draft.future_times import is_plausible
 from tondo.app.projects.draft.ids import is_named_id
-from tondo.app.projects.draft.measures import is_number, numbers
+from tondo.app.projects.draft.measures import Ints, is_number, numbers
 from tondo.app.projects.draft.tables import Table
 from tondo.features.durations import DAY
 
@@ -43,13 +43,22 @@ def sentinel_notes(table: Table) -> Iterator[str]:
             )
 
 
+def real_times(times: Ints) -> Ints:
+    """The event times without placeholders such as 1900-01-01 and 9999-12-31."""
+    times = times[is_plausible(times)]
+    distinct = np.unique(times)
+    if len(distinct) < 20 or distinct[1] - distinct[0] < max(3650 * DAY, 2 * np.ptp(distinct[1:])):
+        return times
+    return np.extract(times > distinct[0], times)
+
+
 def early_time_notes(table: Table, time: str) -> Iterator[str]:
     """A note if the first event time, such as 1900-01-01, is long before all others."""
     if time not in table.columns:
         return
     times = table.columns[time].times
     distinct, counts = np.unique(times[is_plausible(times)], return_counts=True)
-    if len(distinct) < 20 or distinct[1] - distinct[0] < max(3650 * DAY, 2 * np.ptp(distinct[1:])):
+    if len(real_times(distinct)) == len(distinct):
         return
     yield (
         f"Check: {time} of {table.name} is {(distinct[1] - distinct[0]) / DAY / 365.25:,.0f} years "

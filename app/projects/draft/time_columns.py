@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
+from tondo.app.projects.draft.damaged_cells import first_cell
 from tondo.app.projects.draft.findings import MOSTLY, RARE, Finding, Values
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.features.durations import DAY
@@ -20,6 +21,7 @@ from tondo.features.reading.format import ORDERS, SERIAL, UNITS
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.stamps import are_stamps
 
+_PROVEN_ORDERS = (r"^(1[3-9]|[23]\d)[-/.]\d\d?[-/.]\d{4}", r"^\d\d?[-/.](1[3-9]|[23]\d)[-/.]\d{4}")
 _TURNED = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
 _DATE = (
     rf"{_TURNED}|^\s*(?:\pL{{3,10}}[.,]* )?\d{{4}}[-/.]\d{{1,2}}[-/.]\d{{1,2}}(?:$|\D)"
@@ -138,7 +140,10 @@ def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: boo
     text = next(iter(errors))
     what = f"{raw.place_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
     hint = "Write times like 2025-01-31 or 2025-01-31T10:00:00+01:00."
-    if column.format.dates in ORDERS and re.match(r"\s*\d\d?\D\d", text):
+    day_first, month_first = (first_cell(raw, pattern) for pattern in _PROVEN_ORDERS)
+    if day_first and month_first:
+        what = f"the dates have two orders: {day_first}, but {month_first}"
+    elif column.format.dates in ORDERS and re.match(r"\s*\d\d?\D\d", text):
         hint = f"Check --dates {column.format.dates}, or write times like 2025-01-31."
     if is_required:
         raise BadInput(what, hint)

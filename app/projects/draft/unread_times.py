@@ -93,7 +93,7 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
     if values.type not in (pa.string(), pa.int32(), pa.int64(), pa.float32(), pa.float64()):
         return None
     texts = values.drop_null().unique()[:_SAMPLE].cast(pa.string())
-    if pc.all(pc.match_substring_regex(texts, r"^\d{4}$|^\d\d?:\d\d")).as_py():
+    if pc.all(pc.match_substring_regex(texts, r"^\d{4}(\.\d+)?$|^\d\d?:\d\d")).as_py():
         return None  # years and times of day are combined with other columns later
     is_named = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
     matches = texts.filter(pc.match_substring_regex(texts, r"\d" if is_named else _DATE_INSIDE))

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from tondo.app.projects.draft.future_times import is_plausible
+from tondo.app.projects.draft.sentinels import real_times
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.durations import DAY, HOUR
 
@@ -71,4 +71,4 @@ def fitting_windows(times: Column) -> list[int]:
 
 
 def _span(times: Column) -> int:
-    return int(np.ptp(times.times[is_plausible(times.times)]))
+    return int(np.ptp(real_times(times.times)))
