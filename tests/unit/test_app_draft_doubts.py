@@ -258,3 +258,27 @@ def test_ids_with_dots_or_letters_stay_text(tmp_path: Path) -> None:
     text = (tmp_path / "p/definitions.py").read_text()
     assert '"customer_id": str' in text
     assert '"illness": str' in text
+
+
+@pytest.mark.parametrize("form", ["6:{}", "00:06:{}", "0 days 00:06:{}", "PT6M{}S", "a|{}"])
+def test_texts_with_an_order_or_parts_are_named(tmp_path: Path, form: str) -> None:
+    """The model cannot tell that 6:28 is close to 6:29."""
+    orders = _orders().assign(talk=[form.format(10 + n % 40) for n in range(600)])
+    output = _init(tmp_path, orders=orders)
+    assert f"40 values such as {form.format(10)!r}" in output
+    assert ("store them as seconds" in output) == ("|" not in form)
+
+
+@pytest.mark.parametrize(
+    ("name", "last", "text"),
+    [
+        ("period", 4, "read as calendar months"),
+        ("year_week", 12, "read as calendar months"),
+        ("period", 12, "read as times from 2019-01-01 to 2020-12-01"),
+    ],
+)
+def test_the_reading_of_periods_is_shown(tmp_path: Path, name: str, last: int, text: str) -> None:
+    """2019-03 may be a quarter or a week."""
+    periods = [f"{year}-{n + 1:02}" for year in (2019, 2020) for n in range(last)]
+    orders = _orders().drop(columns="ordered_at").assign(**{name: np.resize(periods, 600)})
+    assert text in _init(tmp_path, orders=orders)

@@ -165,6 +165,10 @@ def drop_determining(
         leaks = [m for m in suspects if screening.suspect(owners[m], places[m][1], why)]
         if not leaks:
             screening.note(f"Check: {why}, so the score will be close to perfect.")
+        # The other totals of a leaking column go with it.
+        leaks = [
+            n for n in columns if screening.label(owners[n], places[n][1]) in screening.suspects
+        ]
         dropped |= {places[each] for each in leaks}
         for each in leaks or members:
             del columns[each]

@@ -20,6 +20,12 @@ _HINT = "add a column with the date of each row, and name it with --time."
 def other_calendar_notes(table: Table, parts: TimeParts) -> Iterator[str]:
     """States how the parts are read, with a Check line where the data suggests otherwise."""
     if len(parts.columns) < 2:
+        (name,) = parts.columns.values()
+        if 0 < np.nanmax(numbers(table.columns[name]) % 1) < 0.125:
+            yield (
+                f"Check: {table.name}.{name} is read as decimal years, so 2020.12 is in February. "
+                "If that means December, write it like 2020-12."
+            )
         return
     year, week = parts.columns["year"], parts.columns.get("week")
     if _OTHER_YEAR.search(year) or _jumps_with_each_year(table, parts):

@@ -35,11 +35,13 @@ from tondo.app.projects.draft.row_counts import gap_note, incomplete_row_notes
 from tondo.app.projects.draft.sentinels import early_time_notes, sentinel_notes
 from tondo.app.projects.draft.source_text import word
 from tondo.app.projects.draft.tables import Table, read_tables
+from tondo.app.projects.draft.text_features import text_feature_notes
 from tondo.app.projects.draft.time_option import named_columns, read_time_options
 from tondo.app.projects.draft.total_rows import total_notes
 from tondo.app.projects.draft.unread_input import unread_file_notes
 from tondo.app.projects.draft.writing import files
 from tondo.app.projects.gitignore import write_gitignore
+from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
 
 _ANSWERS = {
@@ -85,7 +87,8 @@ def draft_project(
     codes = listed(_several(ids))
     tables = read_tables(data, format, named_columns(times), predict, codes)
     # Before the project is written, as it may be inside a folder of the data.
-    file_notes = [*unread_file_notes(data, (file for table in tables for file in table.files))]
+    paths = [file for table in tables for file in table.files]
+    file_notes = [*unread_file_notes(data, paths), *_idle_option_notes(format, paths, tables)]
     main, label = find_column(tables, predict or _asked(tables, ask), "--predict")
     predicted = main.name, label.name
     guidance = read_guidance(
@@ -146,6 +149,7 @@ def draft_project(
         *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
         *(note for t in used for note in revised_row_notes(t, is_main=t.name == main.name)),
         *dict.fromkeys(qualifier_notes(choices, used)),
+        *text_feature_notes(choices),
         *dominant_key_notes(choices),
         *(n for table, at in _event_tables(choices) for n in early_time_notes(table, at)),
         *future_notes(choices.sources().values()),
@@ -153,6 +157,18 @@ def draft_project(
     if choices.assumptions:
         lines += [HEADING, *(f"- {text}" for text in choices.assumptions)]
     return lines
+
+
+def _idle_option_notes(
+    format: Format, paths: Sequence[Path], tables: Sequence[Table]
+) -> Iterator[str]:
+    kinds = {data_file(path).kind for path in paths}
+    if format.sheet is not None and "workbook" not in kinds:
+        yield "--sheet has no effect, because no file is a workbook."
+    if format.encoding and not kinds & {"csv", "json"}:
+        yield "--encoding has no effect, because no file is a text file."
+    if format.dates and not any("time" in table.schema().values() for table in tables):
+        yield "--dates has no effect, because no column is read as dates."
 
 
 def _event_tables(choices: Choices) -> list[tuple[Table, str]]:

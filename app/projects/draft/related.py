@@ -174,7 +174,8 @@ class Related:
         elif repeats := _accidental_repeats(table, join.other_columns, time):
             self._screening.note(
                 f"{table.name} should have one row for each {join.other_columns[0]}, but "
-                f"{repeats:,} rows repeat one."
+                f"{repeats:,} rows repeat one. Where they differ, the model reads only one of them: "
+                "keep the right one in the file."
             )
             self._add_row(table, join, time)
         elif time:
@@ -482,6 +483,8 @@ class Related:
             if self._describes(table.columns[name], is_id=name in ids)
         ]
         safe = kept | set(self._without_leaks(table, join, rows, candidates))
+        # If one total of a column is a leak, its other totals are left out with it.
+        safe -= {n for n in safe - kept if screening.label(table.name, n) in screening.suspects}
         values = {name: take(table.columns[name], rows) for name in names if name in safe}
         if not values and is_listed.mean() > _NEARLY_ALL:
             raise _Unusable("it has only keys, names, constants and columns that were left out")

@@ -32,6 +32,7 @@ from tondo.app.projects.draft.raw_columns import MOST_BYTES, MOST_ROWS, RawColum
 from tondo.app.projects.draft.steps import AddConstant, Read, Steps
 from tondo.app.projects.draft.table_files import TableFiles, table_files
 from tondo.app.projects.draft.time_columns import are_years
+from tondo.app.projects.draft.time_readings import reading_notes, time_samples
 from tondo.app.projects.draft.unread_input import unread_part_notes
 from tondo.app.projects.draft.unread_times import UnreadTime
 from tondo.app.projects.draft.utc_columns import with_utc_columns
@@ -214,6 +215,7 @@ def _read(
     reading, zone_notes = with_utc_columns(group.name, times, inferred.format)
     notes += zone_notes
     stored_zone = _stored_zone(raws)
+    samples = {raw.name: time_samples(raw) for raw in raws if raw.name in times}
     optional, scientific = [], {}
     for raw in raws:
         notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
@@ -233,6 +235,8 @@ def _read(
     by_file, final, remarks = _typed(files, findings, reading, optional)
     rows = pa.concat_tables(by_file.values())
     notes += [f"Check: {text}." for text in range_remarks(by_file)]
+    for name in (name for name in samples if name in rows.column_names):
+        notes += reading_notes(group.name, name, samples[name], rows[name])
     for file in (file for file in files if file.path in by_file):
         notes += huge_number_notes(file.name, by_file[file.path])
         notes += fractional_id_notes(file.name, by_file[file.path])
