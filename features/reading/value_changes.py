@@ -26,8 +26,6 @@ def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> Change |
     if min(len(before), len(after)) < _FEWEST_ROWS:
         return None
     before, after = before[-_MOST_ROWS:], after[:_MOST_ROWS]
-    if len(before.unique()) == len(after.unique()) == 1:
-        return None  # such as the month or the region of a file
     is_number = pa.types.is_integer(before.type) or pa.types.is_floating(before.type)
     if is_number and not is_id:
         measures = [_blanks, _numbers]
@@ -35,6 +33,8 @@ def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> Change |
         measures = [_blanks, _new_values, _shares]
     else:
         return None
+    if len(before.unique()) == len(after.unique()) == 1:
+        return None  # such as the month or the region of a file
     for measure in measures:
         runs = [run if measure is _blanks else _known(run) for run in (before, after)]
         if min(map(len, runs)) < _FEWEST_ROWS:

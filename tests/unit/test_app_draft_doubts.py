@@ -282,3 +282,13 @@ def test_the_reading_of_periods_is_shown(tmp_path: Path, name: str, last: int, t
     periods = [f"{year}-{n + 1:02}" for year in (2019, 2020) for n in range(last)]
     orders = _orders().drop(columns="ordered_at").assign(**{name: np.resize(periods, 600)})
     assert text in _init(tmp_path, orders=orders)
+
+
+@pytest.mark.parametrize("clock", ["%H:%M", "%I:%M %p", "%I:%M", "%H:%m"])
+def test_a_wrong_clock_format_is_named(tmp_path: Path, clock: str) -> None:
+    """Such exports lose the afternoon, or the minutes."""
+    orders = _orders()
+    orders["ordered_at"] = orders.ordered_at.dt.strftime(f"%Y-%m-%d {clock}")
+    output = _init(tmp_path, orders=orders)
+    assert ("only the hours 1 to 12" in output) == (clock == "%I:%M")
+    assert ("equals its month" in output) == (clock == "%H:%m")

@@ -174,7 +174,7 @@ class Related:
         elif repeats := _accidental_repeats(table, join.other_columns, time):
             self._screening.note(
                 f"{table.name} should have one row for each {join.other_columns[0]}, but "
-                f"{repeats:,} rows repeat one. Where they differ, the model reads only one of them: "
+                f"{repeats:,} rows repeat one. Where they differ, the model reads only one: "
                 "keep the right one in the file."
             )
             self._add_row(table, join, time)

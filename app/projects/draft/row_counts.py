@@ -61,6 +61,7 @@ def join_notes(
                 options = (shlex.quote(f"{table.name}.{each.name}=none") for each in columns)
                 note += f" If that is wrong, add --link {' --link '.join(options)}."
             yield note
+            yield from incomplete_row_notes(far, join.other_columns, "Not counted")
 
 
 def _is_shared(table: str, column: str, routes: Routes) -> bool:

@@ -32,7 +32,7 @@ from tondo.app.projects.draft.raw_columns import MOST_BYTES, MOST_ROWS, RawColum
 from tondo.app.projects.draft.steps import AddConstant, Read, Steps
 from tondo.app.projects.draft.table_files import TableFiles, table_files
 from tondo.app.projects.draft.time_columns import are_years
-from tondo.app.projects.draft.time_readings import reading_notes, time_samples
+from tondo.app.projects.draft.time_readings import clock_notes, reading_notes, time_samples
 from tondo.app.projects.draft.unread_input import unread_part_notes
 from tondo.app.projects.draft.unread_times import UnreadTime
 from tondo.app.projects.draft.utc_columns import with_utc_columns
@@ -237,6 +237,7 @@ def _read(
     notes += [f"Check: {text}." for text in range_remarks(by_file)]
     for name in (name for name in samples if name in rows.column_names):
         notes += reading_notes(group.name, name, samples[name], rows[name])
+        notes += clock_notes(group.name, name, rows[name], final.zone or "UTC")
     for file in (file for file in files if file.path in by_file):
         notes += huge_number_notes(file.name, by_file[file.path])
         notes += fractional_id_notes(file.name, by_file[file.path])

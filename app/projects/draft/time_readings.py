@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.app.projects.draft.raw_columns import RawColumn
 
+_FEWEST_TIMES = 20
 _FULL_DATE = re.compile(r"\s*(\d{4}[-/.]\w+[-/.]\d|\d\d?[-/. ]\w+[-/. ]\d{4})")
 _YEAR_AND_NUMBER = r"^(?P<year>\d{4})[-/.]?(?P<number>\d\d?)$"
 _OTHER_PERIOD = re.compile(r"quart|qtr|week|wk|fiscal|(^|_)fy|season|term|semester|half|year$")
@@ -38,6 +39,21 @@ def reading_notes(table: str, name: str, samples: pa.Array, times: pa.Array) -> 
         )
     else:
         yield f"{start}, which are read as times {time_range(times)}."
+
+
+def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[str]:
+    """Warnings for the marks of a wrong export format: hh for HH, or MM for mm."""
+    local = times.drop_null().unique().cast(pa.timestamp("us", zone))
+    if len(local) < _FEWEST_TIMES:
+        return
+    hours = set(pc.hour(local).unique().to_pylist())
+    if {1, 12} <= hours <= set(range(1, 13)):
+        yield (
+            f"Check: {table}.{name} has only the hours 1 to 12, but is read on a 24-hour clock. If "
+            "some rows are from the afternoon, write their times like 2025-01-31 14:30."
+        )
+    if not pc.equal(pc.minute(local), pc.month(local)).false_count:
+        yield f"Check: the minute of {table}.{name} always equals its month. Check its export."
 
 
 def time_range(times: pa.Array) -> str:
