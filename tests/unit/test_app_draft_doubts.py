@@ -292,3 +292,21 @@ def test_a_wrong_clock_format_is_named(tmp_path: Path, clock: str) -> None:
     output = _init(tmp_path, orders=orders)
     assert ("only the hours 1 to 12" in output) == (clock == "%I:%M")
     assert ("equals its month" in output) == (clock == "%H:%m")
+
+
+@pytest.mark.parametrize("length", ["30 seconds", "15 minutes", "2 hours"])
+def test_short_periods_are_named(tmp_path: Path, length: str) -> None:
+    """Their summaries include the predicted row, just as those of days do."""
+    step = pd.Timedelta(length)
+    orders = _orders().assign(ordered_at=pd.date_range("2020", periods=600, freq=step / 6))
+    stats = orders.groupby(["customer_id", orders.ordered_at.dt.floor(step).rename("period")])
+    output = _init(tmp_path, orders=orders, stats=stats.amount.sum().rename("spent").reset_index())
+    assert f"Check: stats has rows about every {length}." in output
+
+
+@pytest.mark.parametrize("name", ["customers", "customer_data", "customer_addresses"])
+def test_a_link_by_the_prefix_of_a_name_is_doubted(tmp_path: Path, name: str) -> None:
+    """Addresses are numbered separately from customers."""
+    table = pd.DataFrame({"id": range(1, 60), "floor": np.arange(59) % 7})
+    output = _init(tmp_path, orders=_orders(), **{name: table})
+    assert ("ids of its own" in output) == (name == "customer_addresses")

@@ -6,8 +6,9 @@ import numpy as np
 
 from tondo.app.projects.draft.measures import Ints
 from tondo.app.projects.draft.tables import Column
+from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 
-_HOUR = 3_600_000_000
+_UNITS = {"day": DAY, "hour": HOUR, "minute": MINUTE, "second": SECOND}
 _DAYS = {"": 0, "day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}
 _FEWEST_TIMES = 3
 _RARE, _MOST = 0.1, 0.8
@@ -20,16 +21,16 @@ def regular_time_note(table: str, stamps: Column, predictions: Column, period: s
     starts = _without_strays(stamps.times)
     if len(starts) < _FEWEST_TIMES:
         return ""
-    gaps, delay = np.diff(starts), _DAYS[period] * 24 * _HOUR
+    gaps, delay = np.diff(starts), _DAYS[period] * DAY
     spacing = float(np.median(gaps))
     is_regular = (np.abs(gaps - spacing) <= _TOLERANCE * spacing).mean() >= _MOST
-    if not is_regular or spacing < max(_HOUR, (1 + _TOLERANCE) * delay):
+    if not is_regular or spacing < max(SECOND, (1 + _TOLERANCE) * delay):
         return ""
     ages = predictions.times - starts[np.searchsorted(starts, predictions.times, "right") - 1]
     if not ((ages > delay) & (ages < spacing)).any():
         return ""  # no prediction sees a row in the course of its period
-    hours = round(spacing / _HOUR)
-    count, unit = (round(hours / 24), "day") if hours >= 24 else (hours, "hour")
+    unit, size = next((name, size) for name, size in _UNITS.items() if spacing >= size)
+    count = round(spacing / size)
     length = unit if count == 1 else f"{count} {unit}s"
     return (
         f"Check: {table} has rows about every {length}. If a row sums up the period that starts "

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
 
+from tondo.app.projects.draft.key_names import is_own_key, subject
 from tondo.app.projects.draft.links import Links
 from tondo.app.projects.draft.measures import matching_rows
 from tondo.app.projects.draft.outcomes import Outcome
@@ -54,6 +55,8 @@ def join_notes(
             note = "Linked: " + " and ".join(f"{near.name}.{a}={name}.{b}" for a, b in join.pairs)
             note += f", with no match for {' and '.join(unmatched)}." if unmatched else "."
             if not set(join.pairs) & set(links.named_between(near.name, name)):
+                if _is_named_after_prefix(ours[-1].name, name, theirs[-1].name):
+                    note += f" Check: {name} may have ids of its own, which only match by chance."
                 # Unlinking the column that others refer to would remove their links as well.
                 is_lookup = all(column.is_unique for column in theirs)
                 is_lookup = is_lookup and not _is_shared(near.name, ours[-1].name, routes)
@@ -62,6 +65,12 @@ def join_notes(
                 note += f" If that is wrong, add --link {' --link '.join(options)}."
             yield note
             yield from incomplete_row_notes(far, join.other_columns, "Not counted")
+
+
+def _is_named_after_prefix(column: str, table: str, key: str) -> bool:
+    """Whether a link is like that from product_id to product_categories.id."""
+    is_prefix = table.startswith(f"{subject(column)}_")
+    return is_prefix and not subject(key) and not is_own_key(column, table)
 
 
 def _is_shared(table: str, column: str, routes: Routes) -> bool:
