@@ -66,8 +66,8 @@ def read_files(
     headers: dict[str, dict[str, str]] = {column: {} for column in schema}
     for file in files:
         rows = _open(file, schema, options)
-        parts[file.path], own = _read(rows)
-        remarks += own
+        parts[file.path], file_remarks = _read(rows)
+        remarks += file_remarks
         for column, header in rows.names.items():
             headers[column][str(file.path)] = header
     remarks += [text for each in headers.values() for text in header_remarks(each)]

@@ -22,7 +22,7 @@ class Change(NamedTuple):
 
 
 def abrupt_change(before: pa.Array, after: pa.Array, *, is_id: bool) -> Change | None:
-    """How two runs of values differ, if they do so much more than the halves of one of them."""
+    """How two runs of values differ, if they do so much more than the halves of either."""
     if min(len(before), len(after)) < _FEWEST_ROWS:
         return None
     before, after = before[-_MOST_ROWS:], after[:_MOST_ROWS]

@@ -9,7 +9,9 @@ import pandas as pd
 import pytest
 
 from tests.unit.test_app_draft_doubts import _init, _orders
+from tondo.app.projects.draft.project import draft_project
 from tondo.features.reading.file_order import file_order
+from tondo.features.reading.format import Format
 
 
 def draft(folder, key="line_id", seed=0):
@@ -83,3 +85,21 @@ def test_files_are_sorted_by_their_dates(form):
     months = pd.date_range("2024-05", periods=30, freq="MS")
     paths = [Path(f"{name}.csv") for name in months.strftime(form)]
     assert sorted(set(paths), key=file_order) == paths
+
+
+def test_an_export_without_rows_stops_the_script(tmp_path):
+    """It would replace the prepared table with an empty one."""
+    draft(tmp_path)[:0].to_parquet(tmp_path / "p/raw/lines.parquet", index=False)
+    with pytest.raises(SystemExit, match="lines have no rows"):
+        prepare(tmp_path)
+
+
+def test_another_mark_is_not_taken_for_yes(tmp_path):
+    """Not even if it is the only mark of a later export."""
+    _orders().assign(returned=["x", None] * 300).to_csv(file := tmp_path / "t.csv", index=False)
+    draft_project(tmp_path / "p", "p", [file], "returned", format=Format(), blank_is_no=True)
+    run, raw = runpy.run_path(tmp_path / "p/prepare.py")["prepare"], tmp_path / "p/raw"
+    assert run(raw)["t"]["returned"].to_pylist() == [True, False] * 300
+    _orders().assign(returned="no").to_csv(raw / "t.csv", index=False)
+    with pytest.raises(SystemExit, match="returned has 'no'"):
+        run(raw)

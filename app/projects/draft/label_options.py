@@ -36,6 +36,6 @@ def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_reques
     return replace(
         table,
         columns={**table.columns, label: Column(label, "bool", column.values.is_valid())},
-        steps=(*table.steps, MarkFilled(label)),
+        steps=(*table.steps, MarkFilled(label, str(mark))),
         changes=(*table.changes, f"has {label} as true for {mark!r} and false for a blank"),
     )

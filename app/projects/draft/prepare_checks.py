@@ -30,8 +30,8 @@ def check_repeats(table: pa.Table, name: str, columns: list[str], expected: int 
     count = len(table) - len(table.group_by(columns).aggregate([]))
     problem = (
         f"{count:,} of the rows of {name} have the {', '.join(columns)} of another; init found "
-        f"{expected:,}. If they are copies or corrections, remove them, or pass same={columns} "
-        "to read() in prepare.py, so that the last file wins"
+        f"{expected:,}. If they are copies or corrections, remove them, or set same={columns} "
+        "for read() in prepare.py, so that the last file wins"
     )
     if count and not expected:
         raise SystemExit(f"Error: {problem}. Otherwise pass expected={count} to check_repeats().")

@@ -128,8 +128,8 @@ class PrepareFile:
                 return "add_time_of_day", "_timed", [literal(column), *options]
             case FillStart(column):
                 return "fill_start", "_with_start", [literal(column)]
-            case MarkFilled(column):
-                return "mark_filled", "_marked", [literal(column)]
+            case MarkFilled(column, mark):
+                return "mark_filled", "_marked", [literal(column), *_keywords(mark=mark)]
             case AddPeriodEnd(column, start, period, zone):
                 options = _keywords(start=start, period=period, zone=zone)
                 return "add_period_end", "_with_end", [literal(column), *options]

@@ -28,6 +28,8 @@ def read(
     `per_file` start again in each file, so they get its name as a prefix.
     """
     parts, remarks = read_files(folder, name, schema, **options)
+    if not any(map(len, parts.values())):
+        raise SystemExit(f"Error: the files of {name} have no rows. Export them again.")
     for text in remarks:
         warn(text)
     for column in per_file or ():
@@ -168,11 +170,11 @@ def add_time_of_day(table: pa.Table, column: str, clock: str, zone: str) -> pa.T
     return table.set_column(index, column, times.cast(table[column].type)).drop_columns(clock)
 
 
-def mark_filled(table: pa.Table, column: str) -> pa.Table:
+def mark_filled(table: pa.Table, column: str, mark: str) -> pa.Table:
     """Replaces a column by whether it has a value."""
-    if len(marks := table[column].drop_null().unique().to_pylist()) > 1:
+    if others := set(map(str, table[column].drop_null().unique().to_pylist())) - {mark}:
         raise SystemExit(
-            f"Error: {column} has {marks[:5]}. Use one mark for yes, and blank for no."
+            f"Error: {column} has {min(others)!r}. Use {mark!r} for yes, blank for no."
         )
     return table.set_column(table.column_names.index(column), column, table[column].is_valid())
 
@@ -203,7 +205,7 @@ def matching_rows(table: pa.Table, other: pa.Table, name: str, on: dict[str, str
     if len(pairs) > len(table):
         raise SystemExit(
             f"Error: several rows of {name} have the same {' and '.join(on.values())}. Keep one, "
-            f"or pass same={[*on.values()]} to read() in prepare.py, so that the last file wins."
+            f"or set same={[*on.values()]} for read() in prepare.py, so that the last file wins."
         )
     if count := pairs["match"].null_count:
         warn(f"{name} lacks the {' and '.join(on)} of {count:,} of {len(table):,} rows")
@@ -227,7 +229,7 @@ def drop_later(
     limits = matching_rows(table, other, name, on)[other_time]
     kept = table.filter(pc.less_equal(table[time], limits))
     if count := len(table) - len(kept):
-        warn(f"{count:,} rows do not count, as {time} is not known to be by {name}.{other_time}")
+        warn(f"{count:,} rows do not count, as {time} is after {name}.{other_time}, or unknown")
     return kept
 
 

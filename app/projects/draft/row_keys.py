@@ -26,9 +26,9 @@ def row_key(table: Table) -> tuple[list[str], int]:
     times = [name for name in columns if name == time or is_calendar_part(name)]
     texts = [name for name, column in columns.items() if column.dtype == "str"]
     stable = [n for n in columns if n not in counters and (n == time or not is_update_time(n))]
-    own = [[name] for name in ids if is_own_key(name, table.name)]
+    primary_keys = [[name] for name in ids if is_own_key(name, table.name)]
     rows = pa.table({name: table.columns[name].values for name in columns})
-    for candidate in (*own, ids + times, ids + times + texts):
+    for candidate in (*primary_keys, ids + times, ids + times + texts):
         if (names := [*dict.fromkeys(candidate)]) and not _repeats(rows, names):
             return names, 0
     names = stable or [*columns]

@@ -69,9 +69,10 @@ class FillStart:
 
 @dataclass(frozen=True, slots=True)
 class MarkFilled:
-    """Replaces a column by whether it has a value."""
+    """Replaces a column by whether it has a value, which must be ``mark``."""
 
     column: str
+    mark: str
 
 
 @dataclass(frozen=True, slots=True)
