@@ -61,7 +61,8 @@ def read_files(
     if not paths:
         raise NotFound(f"{folder} has no files for the table {name}", f"Add {name}.csv to it.")
     files = [file for file in data_files(paths) if not file.name.startswith("~$")]  # Excel's locks
-    files.sort(key=lambda file: (file.path.parent != folder, file_order(file.path)))
+    order = file_order(file.path for file in files)
+    files.sort(key=lambda file: (file.path.parent != folder, order(file.path)))
     parts, remarks = {}, [*omission_remarks(paths)]
     headers: dict[str, dict[str, str]] = {column: {} for column in schema}
     for file in files:

@@ -3,20 +3,48 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from tondo.features.reading.spelled_dates import month_number
 
 _NameKey = tuple[int, int, list[tuple[int, str]], str]
+_YEAR = r"(?:19|20)\d\d"
+_YEAR_LAST = re.compile(rf"(?<!\d)([0-3]?\d)[-_. ]([0-3]?\d)[-_. ]({_YEAR})(?!\d)")
+_COMPACT_YEAR_LAST = re.compile(rf"(?<!\d)([0-3]\d)([0-3]\d)({_YEAR})(?!\d)")
 
 
-def file_order(path: Path) -> list[_NameKey]:
-    """A sort key that puts export_9 before export_11, and Dec_2025 before Jan_2026."""
-    return [_name_key(name) for name in path.parts]
+def file_order(paths: Iterable[Path]) -> Callable[[Path], list[_NameKey]]:
+    """A sort key for these paths: export_9 precedes export_11, and Dec_2025 precedes Jan_2026.
+
+    A name alone is ambiguous. 01-02-2025 starts with the day if another name, such as 31-01-2025,
+    does. In part_2000, the number is not a year if there is also a part_3000.
+    """
+    names = {_with_separators(name) for path in paths for name in path.parts}
+    is_day_first = any(int(date[0]) > 12 for name in names for date in _YEAR_LAST.findall(name))
+    numbered = {_shape(name) for name in names if not _year(name)}
+
+    def name_key(name: str) -> _NameKey:
+        text = _with_separators(name)
+        year = 0 if _shape(text) in numbered else _year(text)
+        words = _words(_YEAR_LAST.sub(r"\2-\1-\3", text) if is_day_first else text)
+        month = next(filter(None, map(month_number, words)), 0)
+        return year, month, [(int(w), "") if w.isdecimal() else (-1, w) for w in words], name
+
+    return lambda path: [name_key(name) for name in path.parts]
 
 
-def _name_key(name: str) -> _NameKey:
-    words = re.findall(r"\d+|[^\W\d_]+", re.sub(r"(\.[a-z]\w*)+$", "", name.casefold()))
-    year = next((int(word) for word in words if re.fullmatch(r"(19|20)\d\d", word)), 0)
-    month = next(filter(None, map(month_number, words)), 0)
-    return year, month, [(int(w), "") if w.isdecimal() else (-1, w) for w in words], name
+def _with_separators(name: str) -> str:
+    return _COMPACT_YEAR_LAST.sub(r"\1-\2-\3", name)
+
+
+def _words(name: str) -> list[str]:
+    return re.findall(r"\d+|[^\W\d_]+", re.sub(r"(\.[a-z]\w*)+$", "", name.casefold()))
+
+
+def _shape(name: str) -> tuple[str, ...]:
+    return tuple("0" if word.isdecimal() else word for word in _words(name))
+
+
+def _year(name: str) -> int:
+    return next((int(word) for word in _words(name) if re.fullmatch(_YEAR, word)), 0)

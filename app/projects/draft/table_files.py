@@ -79,7 +79,8 @@ def _has_data(path: Path) -> bool:
 
 
 def _files_in(folder: Path) -> Iterator[Path]:
-    for path in filter(_has_data, sorted(folder.iterdir(), key=file_order)):
+    paths = list(filter(_has_data, folder.iterdir()))
+    for path in sorted(paths, key=file_order(paths)):
         yield from _files_in(path) if path.is_dir() else [path]
 
 
@@ -119,7 +120,8 @@ def _joined(name: str, parts: Sequence[TableFiles], format: Format) -> Sequence[
         _require_headers([part.files[0] for part in parts], format)
         return parts
     files = [file for part in parts for file in part.files]
-    files.sort(key=lambda file: file_order(file.path.absolute()))
+    order = file_order(file.path.absolute() for file in files)
+    files.sort(key=lambda file: order(file.path.absolute()))
     return [TableFiles(name, files[0].path, files)]
 
 
