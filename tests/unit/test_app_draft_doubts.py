@@ -310,3 +310,33 @@ def test_a_link_by_the_prefix_of_a_name_is_doubted(tmp_path: Path, name: str) ->
     table = pd.DataFrame({"id": range(1, 60), "floor": np.arange(59) % 7})
     output = _init(tmp_path, orders=_orders(), **{name: table})
     assert ("ids of its own" in output) == (name == "customer_addresses")
+
+
+@pytest.mark.parametrize("form", ["%H%M", "%H%M%S", "%j"])
+def test_a_time_of_day_without_colons_is_named(tmp_path: Path, form: str) -> None:
+    """Other whole numbers, such as the day of the year, are not."""
+    orders = _orders()
+    times = orders.pop("ordered_at").dt
+    orders = orders.assign(order_date=times.floor("D"), order_time=times.strftime(form).map(int))
+    assert ("if order_time is the time of day" in _init(tmp_path, orders=orders)) == (form != "%j")
+
+
+def test_row_names_with_gaps_are_not_an_input(tmp_path: Path) -> None:
+    """R writes them for a subset of a data frame."""
+    assert "Left out: rownames" in _init(
+        tmp_path, orders=_orders().assign(rownames=range(0, 1800, 3))
+    )
+
+
+def test_options_that_remove_a_table_or_do_nothing_are_named(tmp_path: Path) -> None:
+    """The reason for the unused table is the option, not a lack of matching keys."""
+    _orders().to_parquet(tmp_path / "orders.parquet")
+    pd.DataFrame({"id": range(1, 60), "age": 30}).to_parquet(tmp_path / "customers.parquet")
+    link, format = "orders.customer_id=none", Format(sheet="2020", encoding="latin-1")
+    paths = sorted(tmp_path.iterdir())
+    output = "\n".join(
+        draft_project(tmp_path / "p", "p", paths, "returned", format=format, link=link)
+    )
+    assert f"Not used: customers, because --link {link}" in output
+    assert "--sheet has no effect" in output
+    assert "--encoding has no effect" in output

@@ -5,6 +5,8 @@ import pandas as pd
 import pytest
 
 from tests.unit.test_app_draft_doubts import _init, _orders
+from tondo.app.projects.draft.project import draft_project
+from tondo.features.reading.format import Format
 
 
 @pytest.mark.parametrize(
@@ -45,3 +47,12 @@ def test_a_placeholder_date_does_not_decide_the_half_life(tmp_path):
     assert "has no rows" not in _init(tmp_path, orders=orders)
     days = np.ptp(_orders().ordered_at).days // 2
     assert f"half_life=days({days})" in (tmp_path / "p/models/returned/model.py").read_text()
+
+
+def test_a_censored_label_gets_a_warning(tmp_path):
+    """Patients who are still alive have not reached their survival time."""
+    random = np.random.default_rng(0)
+    rows = pd.DataFrame({"age": random.integers(30, 90, 600), "status": random.integers(0, 2, 600)})
+    rows.assign(time=random.gamma(2, 200, 600)).to_csv(tmp_path / "trial.csv", index=False)
+    lines = draft_project(tmp_path / "p", "p", [tmp_path / "trial.csv"], "time", format=Format())
+    assert any("whether time is censored" in line for line in lines)

@@ -18,6 +18,7 @@ from tondo.app.projects.draft.tables import Column, Table
 _DATE_WORDS = re.compile(r"date|datum|fecha|day|(?<![a-z])(dt|on)(?![a-z])")
 _CLOCK_WORDS = re.compile(r"time(_?of_?day)?|(uhr)?zeit|hora|heure|hour|(?<![a-z])(tm|at)(?![a-z])")
 _CLOCK = r"^\s*\d\d?:\d\d"
+_COMPACT_CLOCK = r"^([0-5]?\d([0-5]\d)?|[0-2]?\d[0-5]\d[0-5]\d)$"
 
 
 def with_named_time_of_day(table: Table, date: str, clock: str) -> Table:
@@ -46,7 +47,14 @@ def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_m
     prefix = "" if is_main else f"{table.name}."
     notes = []
     for name, column in table.columns.items():
-        if column.dtype != "str" or column.distinct < 2 or name in reserved:
+        if column.distinct < 2 or name in reserved:
+            continue
+        if _is_clock_without_colons(column):
+            notes.append(
+                f"Check: if {prefix}{name} is the time of day of {date}, write it like 14:30 "
+                f"and add --time {prefix}{date},{name}. Now the rows of a day have no order."
+            )
+        if column.dtype != "str":
             continue
         if pc.match_substring_regex(column.values, _CLOCK).true_count < MOSTLY * table.rows:
             continue
@@ -60,6 +68,14 @@ def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_m
             option = f"--time {prefix}{date},{name}"
             notes.append(f"Check: if {name} is the time of day of {date}, add {option}.")
     return replace(table, notes=[*table.notes, *notes[:1]])
+
+
+def _is_clock_without_colons(column: Column) -> bool:
+    """Whether a column has times of day written as 1430 or 143005."""
+    if not (column.is_key and _CLOCK_WORDS.search(column.name)) or column.distinct <= 60:
+        return False
+    texts = column.values.drop_null().unique().cast(pa.string())
+    return not pc.match_substring_regex(texts, _COMPACT_CLOCK).false_count
 
 
 def _has_only_dates(table: Table, name: str) -> bool:

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.projects.draft.key_names import may_be_a_count, may_say_id, says_id
+from tondo.app.projects.draft.key_names import may_be_a_count, may_say_id, says_id, stem
 from tondo.app.projects.draft.measures import numbers
 from tondo.app.projects.draft.tables import Column
 
@@ -52,7 +52,8 @@ def is_row_id(column: Column) -> bool:
     """Whether a column names the rows: unique text, a unique id, or 1, 2, 3, …"""
     if not (column.is_key and column.is_unique):
         return False
-    if column.dtype == "str" or may_say_id(column.name):
+    # R keeps the row names of a subset, so they need not be consecutive.
+    if column.dtype == "str" or may_say_id(column.name) or stem(column.name) == "rowname":
         return True
     ends = pc.min_max(column.values).as_py()
     return bool(ends["max"] - ends["min"] == column.distinct - 1)

@@ -33,8 +33,11 @@ _TABLE_AFFIXES = frozenset(
     {"data", "dataset", "dim", "export", "fact", "fct", "raw", "stg", "table", "tb", "tbl"}
 )
 _ROW_NUMBERS = frozenset(
-    {"row", "rowindex", "index", "idx", "line", "seq", "sequence", "counter", "unnamed0", "sno"}
-)
+    {
+        "counter", "idx", "index", "line", "row", "rowindex", "rowname", "seq", "sequence", "sno",
+        "unnamed0",
+    }
+)  # fmt: skip
 _IRREGULAR = {"people": "person", "children": "child", "men": "man", "women": "woman"}
 
 

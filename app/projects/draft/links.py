@@ -73,7 +73,8 @@ class Links:
     values do not, with the reasons. ``named`` links are the user's. ``apart`` are the tables that
     have other rows of the table to learn from, and are never linked. ``parallel`` links may exist
     beside that of another column to the same key, which they map to. The user has ``denied`` some
-    possible links. ``tenants`` maps a key to the column of its table within which it is unique.
+    possible links, and ``unlinked`` some columns. ``tenants`` maps a key to the column of its table
+    within which it is unique.
     """
 
     certain: list[Link] = field(default_factory=list)
@@ -83,6 +84,7 @@ class Links:
     apart: set[str] = field(default_factory=set)
     parallel: dict[Link, str] = field(default_factory=dict)
     denied: list[Link] = field(default_factory=list)
+    unlinked: frozenset[ColumnName] = frozenset()
     tenants: dict[ColumnName, str] = field(default_factory=dict)
 
     def whole_key(self, table: str, name: str) -> tuple[str, ...]:
@@ -221,7 +223,7 @@ def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidanc
     Asks about a possible link if it would connect a table that is otherwise unused. Raises
     BadInput if the columns of a named link have no values in common.
     """
-    links = Links()
+    links = Links(unlinked=guidance.unlinked)
     if len(tables) < 2:
         return links
     columns = [_Key(table, as_key(column)) for table in tables for column in table.columns.values()]

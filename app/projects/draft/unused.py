@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from tondo.app.projects.draft.guidance import LINK_BY_PLACE
 from tondo.app.projects.draft.ids import as_key
+from tondo.app.projects.draft.key_names import stem, table_stems
 from tondo.app.projects.draft.links import Link, Links
 from tondo.app.projects.draft.routes import Routes, time_of_events
 from tondo.app.projects.draft.snapshots import stamped_period
@@ -56,6 +57,9 @@ def _not_linked(table: Table, main: str, links: Links, reached: set[str]) -> str
     def would_connect(link: Link) -> bool:
         return name in link.tables and bool(link.tables & reached)
 
+    for owner, column in sorted(links.unlinked):
+        if owner == name or column in table.columns or stem(column) in table_stems(name):
+            return f"--link {owner}.{column}=none leaves no link to it"
     for link, why in links.mismatched.items():
         if would_connect(link):
             return why
