@@ -48,7 +48,7 @@ reads_files = takes(
         "times": _written(
             "The zone of times without one, or the unit of numbers: s, ms, us.", "ZONE"
         ),
-        "dates": _written("What comes first in 01/02/2025: day-first or month-first.", "ORDER"),
+        "dates": _written("How to read 01/02/25: day-first, month-first or year-first.", "ORDER"),
         "decimal": _written("The decimal sign of numbers: . or ,", "SIGN"),
         "encoding": _written("The encoding of a text file, such as cp1252.", "NAME"),
         "sheet": _written("The sheet of a workbook.", "NAME"),

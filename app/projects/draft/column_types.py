@@ -16,6 +16,7 @@ from tondo.app.projects.draft.label_columns import as_labels
 from tondo.app.projects.draft.number_columns import are_whole, as_numbers, unread_number_note
 from tondo.app.projects.draft.raw_columns import RawColumn
 from tondo.app.projects.draft.time_columns import (
+    are_placeholders,
     are_years,
     as_times,
     date_order,
@@ -211,14 +212,8 @@ def _as_times(
     if are_years(numbers):  # they stay numbers, and a time is added beside them
         return None
     times = numbers_as_times(raw.name, column, numbers, is_required=is_required)
-    if times is None and not raw.typed:
-        is_odd = pc.is_in(numbers, odd_numbers(numbers))
-        if 0 < is_odd.true_count <= RARE * len(numbers):
-            others = numbers.filter(pc.invert(is_odd))
-            times = numbers_as_times(raw.name, column, others, is_required=is_required)
-            if times is not None and times.dtype is not None:
-                odd = raw.texts().filter(is_odd).unique().to_pylist()
-                times.read_as_empty(raw, odd, "not a time")
+    if times is None:
+        times = _times_with_gaps(raw, column, numbers, is_required=is_required)
     if is_required and (times is None or times.dtype is None):
         hint = "If they count from 1970, name their unit with --times s, ms, us or ns."
         if pc.max(numbers).as_py() < _SMALL:
@@ -231,4 +226,29 @@ def _as_times(
             "are not recognized as times",
             hint,
         )
+    return times
+
+
+def _times_with_gaps(
+    raw: RawColumn, column: Column, numbers: pa.Array, *, is_required: bool
+) -> Finding | None:
+    """Recognizes times among placeholders such as 0, and a few mistakes."""
+    is_placeholder = are_placeholders(numbers)
+    if not len(real := numbers.filter(pc.invert(is_placeholder)).drop_null()):
+        return None
+    is_mistake = pc.is_in(numbers, odd_numbers(real))
+    is_odd = pc.or_(is_placeholder, is_mistake)
+    if not is_odd.true_count or is_mistake.true_count > RARE * len(numbers):
+        return None
+    others = numbers.filter(pc.invert(is_odd))
+    times = numbers_as_times(raw.name, column, others, is_required=is_required)
+    if times is None or times.dtype is None:
+        return times
+    if raw.typed:  # a source's read_as= only applies to text
+        raise BadInput(
+            f"{raw.files[0].name}: {raw.name} has times such as {others.drop_null()[0]}, but also "
+            f"{numbers.filter(is_odd)[0]}",
+            "Store an unknown time as null.",
+        )
+    times.read_as_empty(raw, raw.texts().filter(is_odd).unique().to_pylist(), "not a time")
     return times

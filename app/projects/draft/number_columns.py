@@ -58,7 +58,10 @@ def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None
     if bare.share(_NUMBER) < MOSTLY:
         return _with_unclear_sign(raw, values) or _with_several_units(raw, values)
     # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
-    if bare.share(CODES) * bare.rows > (0 if is_named_like_an_id(raw.name) else 1):
+    codes = bare.share(CODES)
+    if bare.share(r"^(0{8}|00010101|(19|20|99)\d\d[01]\d[0-3]\d)$") == 1:
+        codes = 0  # dates, some of them unknown
+    if codes * bare.rows > (0 if is_named_like_an_id(raw.name) else 1):
         return None
     if is_named_like_an_id(raw.name) and bare.share(ROUNDED):
         return Finding("str")

@@ -20,6 +20,7 @@ from tondo.features.reading.column import BadColumn, Column, Unclear
 from tondo.features.reading.format import ORDERS, SERIAL, UNITS
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.features.reading.stamps import are_stamps
+from tondo.training.package.arrays import Floats
 
 _PROVEN_ORDERS = (r"^(1[3-9]|[23]\d)[-/.]\d\d?[-/.]\d{4}", r"^\d\d?[-/.](1[3-9]|[23]\d)[-/.]\d{4}")
 _TURNED = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
@@ -39,6 +40,14 @@ _SERIALS = (3_654, 73_051)
 _RECENT_SERIALS = (36_526, 51_136)
 """Day numbers of spreadsheets: 1910 to 2100, and 2000 to 2040."""
 _RECENT_SECONDS = (946_684_800, 2_208_988_800)
+_OPEN_DATES = (1753_01_01, 1899_12_30, 2100_01_01, 2100_12_31, 2999_12_31, 4712_12_31, 9999_12_31)
+_OPEN_ENDS = (
+    (*_SERIALS, [2_958_465]),
+    (1900e4, 2100e4, [*_OPEN_DATES]),
+    (1900e10, 2100e10, [day * 10**6 + time for day in _OPEN_DATES for time in (0, 23_59_59)]),
+)
+"""The range of real times in each notation, and the numbers for "always" and "forever"."""
+_PLACEHOLDER = r"^(0|-1|10101|[2-9]999\d{4}|9{6,}|253402\d{6}(\d{3})*|9223372036854775807)$"
 _YEARS = (1_500, 2_200)
 _FEWEST_DAYS, _FEWEST_ROWS = 20, 100
 _FAR = 5
@@ -181,7 +190,7 @@ def numbers_as_times(
         return None
     is_date = is_required or _DATE_NAME.search(name) is not None
     is_time = is_date or _TIME_NAME.search(name) is not None
-    low, high = known.min(), known.max()
+    low, high = _range_of_real_times(known)
     if _SERIALS[0] <= low and high < _SERIALS[1] and not (is_required and column.format.unit):
         is_recent = _RECENT_SERIALS[0] <= low and high < _RECENT_SERIALS[1]
         if column.format.dates == SERIAL and is_time:
@@ -218,6 +227,21 @@ def numbers_as_times(
     if has_many_days and (is_written_out or np.all(np.diff(known) >= 0)):
         return Finding("time", notes=[f"Numbers in {name} are read as times."])
     return _unsure(name, "times")
+
+
+def _range_of_real_times(numbers: Floats) -> tuple[float, float]:
+    """The least and the greatest number, apart from open ends that a load can read."""
+    for first, last, ends in _OPEN_ENDS:
+        others = numbers[~np.isin(numbers, ends)]
+        if len(others) and first <= others.min() and others.max() < last:
+            return others.min(), others.max()
+    return numbers.min(), numbers.max()
+
+
+def are_placeholders(numbers: pa.Array) -> pa.Array:
+    """Which numbers are what databases write for "no time", however many rows have them."""
+    texts = numbers.cast(pa.int64(), safe=False).cast(pa.string())
+    return pc.match_substring_regex(texts, _PLACEHOLDER).fill_null(False)
 
 
 def odd_numbers(numbers: pa.Array) -> pa.Array:
