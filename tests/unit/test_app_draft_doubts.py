@@ -340,3 +340,10 @@ def test_options_that_remove_a_table_or_do_nothing_are_named(tmp_path: Path) -> 
     assert f"Not used: customers, because --link {link}" in output
     assert "--sheet has no effect" in output
     assert "--encoding has no effect" in output
+
+
+def test_suppressed_counts_do_not_turn_a_quantity_into_classes(tmp_path: Path) -> None:
+    """Statistical offices write <5 for small numbers."""
+    counts = [str(n % 40) if n % 40 >= 5 else "<5" for n in range(600)]
+    with pytest.raises(BadInput, match="has numbers, but also '<5'"):
+        _init(tmp_path, orders=_orders().assign(returned=counts))

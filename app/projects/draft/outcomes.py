@@ -55,6 +55,8 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
             f"{column.name} has lists, which cannot be predicted",
             "Name a column with one value in each row with --predict.",
         )
+    if answer != "classes":
+        _require_exact_numbers(column)
     outcome = _usual_outcome(column)
     if answer in ("", outcome.answer):
         return outcome
@@ -65,6 +67,22 @@ def outcome_of(column: Column, answer: str = "") -> Outcome:
             f"Write --answer {' or '.join(answers)}.",
         )
     return Outcome(column, answer)
+
+
+def _require_exact_numbers(column: Column) -> None:
+    """Raises BadInput for a quantity that is text only because of bounds such as <5."""
+    if column.dtype != "str" or column.distinct <= _MOST_GRADES:
+        return
+    texts = column.values.drop_null().unique()
+    others = texts.filter(pc.invert(pc.match_substring_regex(texts, r"^-?[\d.,]+$")))
+    bounds = others.filter(pc.match_substring_regex(others, r"^[<>≤≥*]|\+$"))
+    if len(bounds) and len(others) <= len(texts) / 5:
+        classes = " To predict each text as a class, add --answer classes."
+        raise BadInput(
+            f"{column.name} has numbers, but also {bounds[0].as_py()!r}",
+            "Replace such values with numbers, or empty them."
+            + (classes if column.distinct <= _MOST_CLASSES else ""),
+        )
 
 
 def _answers(outcome: Outcome) -> list[str]:
