@@ -148,3 +148,45 @@ def test_a_repeated_id_is_not_the_id_of_another_table(tmp_path, dates):
     output = _init(tmp_path, orders=orders, customers=customers, products=products)
     assert "of each product_id from products, as of valid_from" in output
     assert "customer_id=products.id" not in output
+
+
+@pytest.mark.parametrize(
+    ("form", "forever"),
+    [
+        *(("%Y%m%d", end) for end in ("99991231", "47121231", "99999999", "00000000", "0", "-1")),
+        ("%Y%m%d%H%M%S", "99991231235959"),
+        ("%s", "253402300799"),
+    ],
+)
+def test_an_open_end_written_as_a_number_is_not_a_feature(tmp_path, form, forever):
+    """The rows are versions, as with ISO dates."""
+    contracts = pd.concat([versions("2019", "2020-06"), versions("2020-06", None, seed=1)])
+    orders = _orders()
+    timed = contracts.assign(ordered_at=contracts.valid_from.astype(orders.ordered_at.dtype))
+    for name in ("valid_from", "valid_to"):
+        contracts[name] = contracts[name].dt.strftime(form).fillna(forever)
+    orders.to_csv(tmp_path / "orders.csv", index=False)
+    contracts.to_csv(tmp_path / "contracts.csv", index=False)
+    assert "Left out: contracts.valid_to" in _init(tmp_path)
+    expected = pd.merge_asof(orders, timed, on="ordered_at", by="customer_id").discount
+    actual = joined(tmp_path, orders, "ordered_at").customer_facts__discount
+    np.testing.assert_array_equal(actual, expected)
+
+
+def test_versions_without_a_start_are_not_events(tmp_path):
+    """Each would count from the moment at which it ceased to hold."""
+    contracts = pd.concat([versions("2019", end) for end in ("2020-03", "2020-06")])
+    output = _init(tmp_path, orders=_orders(), contracts=contracts.drop(columns="valid_from"))
+    assert "Not used: contracts, because its rows have valid_to, but no start" in output
+
+
+@pytest.mark.parametrize("values", [[0, 1], [False, True], ["no", "yes"], [*"abc"], [1, 2, 3]])
+def test_a_forecast_reads_the_past_of_any_kind_of_label(tmp_path, values):
+    """The last value is that of two days before."""
+    dates = pd.date_range("2020", periods=100)
+    rows = pd.DataFrame({"item_id": np.repeat(range(5), 100), "date": np.tile(dates, 5)})
+    rows["returned"] = np.random.default_rng(0).choice(values, 500)
+    rows.to_parquet(file := tmp_path / "stock.parquet")
+    draft_project(tmp_path / "p", "p", [file], "returned", format=Format(), ahead=days(1))
+    actual = joined(tmp_path, rows, "date").item_stock__returned_last
+    assert actual.dropna().to_dict() == rows.groupby("item_id").returned.shift(2).dropna().to_dict()

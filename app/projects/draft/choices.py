@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import TypeVar
 
 import numpy as np
 
@@ -26,6 +27,7 @@ from tondo.app.projects.draft.memorizing import find_memorized
 from tondo.app.projects.draft.mixed_rows import mixed_row_notes
 from tondo.app.projects.draft.omissions import explain_omissions
 from tondo.app.projects.draft.outcomes import Outcome, outcome_of
+from tondo.app.projects.draft.preparing import counted_values
 from tondo.app.projects.draft.related import Related
 from tondo.app.projects.draft.routes import Routes, find_routes
 from tondo.app.projects.draft.row_counts import join_notes
@@ -48,6 +50,7 @@ from tondo.app.projects.draft.unnamed_keys import code_assumptions, quantity_not
 from tondo.app.projects.draft.unused import link_notes, unused_tables
 from tondo.app.projects.draft.views import Facts, History, usual_window
 
+_View = TypeVar("_View", History, Facts)
 _MOST_NUMBERS, _MOST_HISTORIES = 3, 3
 _MANY_VALUES = 20
 _FEW_IDS = 100
@@ -184,10 +187,27 @@ def choose(
     time_parts |= {n for n in columns if is_calendar_part(n) and not screening.keeps(name, n)}
     quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
     # The past of the outcome itself, unless that looks further ahead than the forecast.
-    reads_label = bool(ahead) and outcome.answer == "value"
-    if reads_label := reads_label and named_horizon(main, time, label) <= ahead:
+    reads_label = bool(ahead) and named_horizon(main, time, label) <= ahead
+    classes = {}
+    if reads_label and outcome.column.dtype == "str":
+        classes[label] = counted_values(outcome.column)
+    elif reads_label:
         quantities.insert(0, label)
-    histories = [*_own_histories(main, time, own, quantities), *related.histories]
+    elif ahead:
+        screening.note(f"Earlier values of {label} are not read, as it looks beyond --ahead.")
+    elif own:
+        screening.note(
+            f"Earlier values of {label} are not read, as the data does not say when they became "
+            "known. To use them, add a table that has them with that time."
+        )
+    facts = [_without_suspects(each, screening) for each in facts]
+    histories = [
+        *(
+            replace(each, categories=classes)
+            for each in _own_histories(main, time, own, quantities)
+        ),
+        *(_without_suspects(each, screening) for each in related.histories),
+    ]
     histories = [with_steady_windows(history, main, time, lag) for history in histories]
     by, split_notes = _split(main, outcome, time, subject)
     if time and by and not guidance.key and _has_one_time(main, by, time):
@@ -256,8 +276,7 @@ def choose(
     single_keys = [(name, group[0]) for group in groups if len(group) == 1]
     single_keys += [
         (table, join.pairs[0][1])
-        for table in routes.on_the_way_to(routes.previous.keys() - unused.keys())
-        for join in routes.steps[table]
+        for _, table, join in routes.joins_in_use(unused)
         if len(join.pairs) == 1
     ]
     assumptions += tenants.assumptions(single_keys)
@@ -285,6 +304,18 @@ def choose(
     return _with_prepared(choices, routes.changes)
 
 
+def _without_suspects(view: _View, screening: Screening) -> _View:
+    """A column that is a leak by way of one link is not read by way of another."""
+
+    def safe(names: Iterable[str]) -> list[str]:
+        return [n for n in names if screening.label(view.table.name, n) not in screening.suspects]
+
+    if isinstance(view, Facts):
+        return replace(view, features=safe(view.features))
+    categories = {name: view.categories[name] for name in safe(view.categories)}
+    return replace(view, numbers=safe(view.numbers), categories=categories)
+
+
 def _with_possible_ids(
     routes: Routes, main: Table, columns: Sequence[str], ids: Collection[str]
 ) -> Routes:
@@ -296,6 +327,7 @@ def _with_possible_ids(
         column.name
         for column in (as_key(main.columns[name]) for name in columns)
         if column.is_key and _MANY_VALUES <= column.distinct <= column.known / _FEWEST_EVENTS
+        if not is_calendar_part(column.name)
     ]
     if any(name in ids for name in repeated):
         return routes

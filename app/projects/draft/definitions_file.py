@@ -177,6 +177,11 @@ def _own_history(history: History, margin: str, *, is_ahead: bool) -> Iterator[F
         yield f"{name}_mean{length}", f"f.mean({_column(name)}){over}"
         if is_ahead:
             yield f"{name}_last", f"f.last({_column(name)})"
+    for name, values in history.categories.items():
+        for value in values:
+            condition = f"{_column(name)} == {literal(value)}"
+            yield f"{name}_{value}_share{length}", f"f.mean({condition}){over}"
+        yield f"{name}_last", f"f.last({_column(name)})"
 
 
 def _linked_history(history: History, margin: str, *, is_own: bool) -> Iterator[Feature]:

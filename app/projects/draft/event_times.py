@@ -95,6 +95,11 @@ def is_validity_time(name: str) -> bool:
     return bool(_VALIDITY.search(name))
 
 
+def is_end_of_validity(name: str) -> bool:
+    """Whether a name says until when a row holds, as ``valid_to`` does."""
+    return bool(_VALIDITY.search(name) and _END.search(name))
+
+
 def often_later(name: str, time: str) -> str:
     """The reason for leaving out such a time. For a birth, the century is probably wrong."""
     hint = ". If its years have two digits, write all four" if _BIRTH.search(name) else ""
@@ -127,7 +132,7 @@ def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
     for start, end in itertools.permutations(times, 2):
         if start.known < _NEARLY_ALL * table.rows or not end.known:
             continue
-        if _VALIDITY.search(start.name) and _END.search(start.name):
+        if is_end_of_validity(start.name):
             continue
         is_named = _VALIDITY.search(start.name) and _END.search(end.name)
         if not is_named and count_groups(codes) == table.rows:

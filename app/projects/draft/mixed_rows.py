@@ -30,13 +30,12 @@ def mixed_row_notes(
     """Warnings about the links that the project follows."""
     by_name = {table.name: table for table in tables}
     looked_up = {each.table.name for each in facts}
-    for name in routes.on_the_way_to(routes.previous.keys() - set(unused)):
-        near, far = by_name[routes.previous[name]], by_name[name]
-        for join in routes.steps[name]:
-            yield from _polymorphic_notes(near, join.columns, far, join.other_columns[-1])
-            yield from _polymorphic_notes(far, join.other_columns, near, join.columns[-1])
-            if name not in looked_up:
-                yield from _stale_row_notes(far, join.other_columns)
+    for before, name, join in routes.joins_in_use(unused):
+        near, far = by_name[before], by_name[name]
+        yield from _polymorphic_notes(near, join.columns, far, join.other_columns[-1])
+        yield from _polymorphic_notes(far, join.other_columns, near, join.columns[-1])
+        if name not in looked_up:
+            yield from _stale_row_notes(far, join.other_columns)
 
 
 def _polymorphic_notes(

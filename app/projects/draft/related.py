@@ -16,6 +16,7 @@ from tondo.app.projects.draft.event_times import (
     companions,
     find_validity,
     is_creation_time,
+    is_end_of_validity,
     is_latest,
     is_update_time,
     is_validity_time,
@@ -107,14 +108,18 @@ class Related:
             numbers(take(main.columns[time], rows)) if time else np.full(len(rows), np.inf)
         )
         for name, joins in routes.joins.items():
-            reasons = []
+            reasons = {}
             for join in joins:
                 try:
                     self._add(routes.tables[name], join)
                 except _Unusable as reason:
-                    reasons.append(str(reason))
-            if len(reasons) == len(joins):
-                routes.unused[name] = reasons[0]
+                    reasons[join] = str(reason)
+            if reasons.keys() == set(joins):
+                routes.unused[name] = reasons[joins[0]]
+                continue
+            for join, why in reasons.items():
+                keys = " and ".join(join.columns)
+                screening.note(f"The rows of {name} with the same {keys} are not read, as {why}.")
         for name in routes.added_up:
             if routes.merged[name] not in routes.unused:
                 self._require_certain_time(name)
@@ -178,6 +183,8 @@ class Related:
                 "keep the right one in the file."
             )
             self._add_row(table, join, time)
+        elif is_end_of_validity(time):
+            raise _Unusable(f"its rows have {time}, but no start. Add a column such as valid_from")
         elif time:
             self._add_events(table, join, time)
         else:
@@ -349,12 +356,7 @@ class Related:
             if self._screening.keeps(table.name, name):
                 continue
             why = f"its rows seem to be written after their {self._time}: {why}"
-            try:
-                self._require_kept(table, why)
-            except _Unusable as reason:
-                if self._routes.joins[table.name][1:]:
-                    self._screening.note(f"Only earlier rows of {table.name} count, as {reason}.")
-                raise
+            self._require_kept(table, why)
             return
         self._screening.note(
             f"Check: rows of {table.name} count as known at {self._time}, as their {time} is not "

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from tondo.app.projects.draft.event_times import event_time, find_validity, is_update_time
+from tondo.app.projects.draft.further_links import repeats_key, unfollowed_links
 from tondo.app.projects.draft.guidance import ColumnName
 from tondo.app.projects.draft.ids import is_named_id, is_row_id
 from tondo.app.projects.draft.key_names import says_id, subject
-from tondo.app.projects.draft.links import Links
+from tondo.app.projects.draft.links import Link, Links
 from tondo.app.projects.draft.measures import count_groups, is_unique, key_codes, matching_rows
 from tondo.app.projects.draft.preparing import (
     Join,
@@ -36,7 +37,8 @@ class Routes:
     reached, and ``followed`` the pairs of columns on the way, the nearer one first. ``added_up``
     has the distant tables without a time whose totals were merged into another. The user
     wants the ``kept`` columns to be read, even if they are named like ids. ``steps`` has the
-    joins of each table with its previous one.
+    joins of each table with its previous one. ``further`` has the lookups of tables that are also
+    reached in another way, and ``unfollowed`` the remaining foreign keys.
     """
 
     tables: dict[str, Table]
@@ -51,6 +53,15 @@ class Routes:
     added_up: list[str] = field(default_factory=list)
     kept: Collection[ColumnName] = ()
     steps: dict[str, list[Join]] = field(default_factory=dict)
+    further: list[tuple[str, str, Join]] = field(default_factory=list)
+    unfollowed: list[Link] = field(default_factory=list)
+
+    def joins_in_use(self, unused: Collection[str]) -> Iterator[tuple[str, str, Join]]:
+        """Each join that leads to a table in use, after the nearer and the farther table."""
+        names = self.on_the_way_to(self.previous.keys() - set(unused))
+        for name in names:
+            yield from ((self.previous[name], name, join) for join in self.steps[name])
+        yield from (step for step in self.further if step[0] in names)
 
     def on_the_way_to(self, tables: Collection[str]) -> list[str]:
         """The linked ones of these tables, and those that lead to them, the nearest first."""
@@ -110,13 +121,70 @@ def find_routes(
     routes.joins = {name: joins[name] for name, before in previous.items() if before == main}
     distant = [name for name, before in previous.items() if before != main]
     lookups = {n for n in distant if _is_lookup(routes, previous[n], n, joins[n][0])}
-    for name in reversed(distant):  # the farthest first, so that their columns are passed on
-        if name in lookups or previous[name] in lookups:
-            _merge(routes, name, previous[name], joins[name], is_lookup=name in lookups)
+    routes.unfollowed = unfollowed_links(
+        routes.tables, links, routes.followed, lambda link: _is_redundant(routes, link, links)
+    )
+    _merge_all(routes, main, links, lookups)
     for name in distant:
         if name not in routes.merged and name not in routes.unused:
             _pass_keys(routes, name, previous[name], joins[name])
     return routes
+
+
+def _is_redundant(routes: Routes, link: Link, links: Links) -> bool:
+    name, column = link.source
+    if name not in routes.previous:
+        return False
+    near = routes.tables[routes.previous[name]]
+    return repeats_key(routes.tables[name], column, near, routes.steps[name][0], links)
+
+
+def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]) -> None:
+    """Merges the farthest tables first, so that their columns are passed on."""
+    started: set[str] = set()
+    finished: set[str] = set()
+
+    def complete(name: str) -> None:
+        if name in started:
+            return
+        started.add(name)
+        for far in reversed(routes.previous):
+            if routes.previous[far] == name and (far in lookups or name in lookups):
+                complete(far)
+                _merge(routes, far, name, routes.steps[far], is_lookup=far in lookups)
+        for link in [link for link in routes.unfollowed if link.source[0] == name]:
+            if _can_follow(routes, link, main, links):
+                complete(link.target[0])
+                if link.target[0] in finished:  # otherwise the tables refer to each other
+                    _follow(routes, link, links)
+        finished.add(name)
+
+    for name in routes.previous:
+        complete(name)
+
+
+def _link_join(link: Link, links: Links) -> Join:
+    return _join(link.source[0], link.target[0], (link.source[1], link.target[1]), links)
+
+
+def _can_follow(routes: Routes, link: Link, main: str, links: Links) -> bool:
+    """Whether a link leads to a list. Rows about other rows of ``main`` may tell their outcomes."""
+    name, other = link.source[0], link.target[0]
+    keys = [column for table, column in links.same_keys(link.target) if table == main]
+    return (
+        other != main
+        and not any(is_unique(routes.tables[main], [key]) for key in keys)
+        and all(routes.tables[each].is_complete for each in link.tables)
+        and _is_lookup(routes, name, other, _link_join(link, links))
+    )
+
+
+def _follow(routes: Routes, link: Link, links: Links) -> None:
+    (into, column), name, join = link.source, link.target[0], _link_join(link, links)
+    routes.unfollowed.remove(link)
+    if _add_columns(routes, name, into, join, subject(column) or name, is_lookup=True):
+        routes.further.append((into, name, join))
+        routes.followed += [((into, ours), (name, theirs)) for ours, theirs in join.pairs]
 
 
 def _previous(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
@@ -200,27 +268,36 @@ def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lo
         routes.unused[name] = _too_far(name, into)
         return
     for join in joins:
-        source, names = other, routes.values(name)
-        if not is_lookup:
-            source = summary(other, join.other_columns, names)
-            names = [each for each in source.columns if each not in join.other_columns]
-        elif not is_unique(other, join.other_columns):
+        if is_lookup and not is_unique(other, join.other_columns):
             continue
         prefix = name if len(joins) == 1 else subject(join.columns[-1]) or name
-        added: dict[str, str] = {}
-        for old in names:
-            new = unused_name(f"{prefix}_{old}", {*routes.tables[into].columns, *added})
-            added[new] = old
-            origin = name, old if is_lookup else summarised(old, other)
-            routes.origins[into, new] = routes.origins.get(origin, origin)
-        if added:
-            routes.tables[into] = with_lookups(routes.tables[into], source, join, added)
-            routes.changes.setdefault(into, []).append(f"has {', '.join(added)} from {name}")
+        if _add_columns(routes, name, into, join, prefix, is_lookup=is_lookup):
             routes.merged[name] = into
     if name not in routes.merged:
         routes.unused[name] = "it has only keys, names and times"
     elif not is_lookup:
         routes.added_up.append(name)
+
+
+def _add_columns(
+    routes: Routes, name: str, into: str, join: Join, prefix: str, *, is_lookup: bool
+) -> bool:
+    """Merges by one join, and returns whether there was any column to add."""
+    source = other = routes.tables[name]
+    names = routes.values(name)
+    if not is_lookup:
+        source = summary(other, join.other_columns, names)
+        names = [each for each in source.columns if each not in join.other_columns]
+    added: dict[str, str] = {}
+    for old in names:
+        new = unused_name(f"{prefix}_{old}", {*routes.tables[into].columns, *added})
+        added[new] = old
+        origin = name, old if is_lookup else summarised(old, other)
+        routes.origins[into, new] = routes.origins.get(origin, origin)
+    if added:
+        routes.tables[into] = with_lookups(routes.tables[into], source, join, added)
+        routes.changes.setdefault(into, []).append(f"has {', '.join(added)} from {name}")
+    return bool(added)
 
 
 def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:

@@ -42,29 +42,34 @@ def join_notes(
 ) -> Iterator[str]:
     """States each join on the way to a table in use, with the rows that it does not match."""
     by_name = {table.name: table for table in tables}
-    for name in routes.on_the_way_to(by_name.keys() - set(unused)):
-        near, far = by_name[routes.previous[name]], by_name[name]
-        for join in routes.steps[name]:
-            ours = columns_of(near, [column for column, _ in join.pairs])
-            theirs = columns_of(far, [column for _, column in join.pairs])
-            unmatched = [
-                f"{count:,} of {table.rows:,} rows of {table.name}"
-                for table, left, right in ((near, ours, theirs), (far, theirs, ours))
-                if (count := int((matching_rows(left, right) < 0).sum()))
-            ]
-            note = "Linked: " + " and ".join(f"{near.name}.{a}={name}.{b}" for a, b in join.pairs)
-            note += f", with no match for {' and '.join(unmatched)}." if unmatched else "."
-            if not set(join.pairs) & set(links.named_between(near.name, name)):
-                if _is_named_after_prefix(ours[-1].name, name, theirs[-1].name):
-                    note += f" Check: {name} may have ids of its own, which only match by chance."
-                # Unlinking the column that others refer to would remove their links as well.
-                is_lookup = all(column.is_unique for column in theirs)
-                is_lookup = is_lookup and not _is_shared(near.name, ours[-1].name, routes)
-                table, columns = (near, ours) if is_lookup else (far, theirs)
-                options = (shlex.quote(f"{table.name}.{each.name}=none") for each in columns)
-                note += f" If that is wrong, add --link {' --link '.join(options)}."
-            yield note
-            yield from incomplete_row_notes(far, join.other_columns, "Not counted")
+    for before, name, join in routes.joins_in_use(unused):
+        near, far = by_name[before], by_name[name]
+        ours = columns_of(near, [column for column, _ in join.pairs])
+        theirs = columns_of(far, [column for _, column in join.pairs])
+        unmatched = [
+            f"{count:,} of {table.rows:,} rows of {table.name}"
+            for table, left, right in ((near, ours, theirs), (far, theirs, ours))
+            if (count := int((matching_rows(left, right) < 0).sum()))
+        ]
+        note = "Linked: " + " and ".join(f"{near.name}.{a}={name}.{b}" for a, b in join.pairs)
+        note += f", with no match for {' and '.join(unmatched)}." if unmatched else "."
+        if not set(join.pairs) & set(links.named_between(near.name, name)):
+            if _is_named_after_prefix(ours[-1].name, name, theirs[-1].name):
+                note += f" Check: {name} may have ids of its own, which only match by chance."
+            # Unlinking the column that others refer to would remove their links as well.
+            is_lookup = all(column.is_unique for column in theirs)
+            is_lookup = is_lookup and not _is_shared(near.name, ours[-1].name, routes)
+            table, columns = (near, ours) if is_lookup else (far, theirs)
+            options = (shlex.quote(f"{table.name}.{each.name}=none") for each in columns)
+            note += f" If that is wrong, add --link {' --link '.join(options)}."
+        yield note
+        yield from incomplete_row_notes(far, join.other_columns, "Not counted")
+    for link in routes.unfollowed:
+        if link.tables.isdisjoint(unused):
+            yield (
+                f"Not followed: the link {link}, because both tables are already reached in "
+                "another way. To use it, join them in your export."
+            )
 
 
 def _is_named_after_prefix(column: str, table: str, key: str) -> bool:

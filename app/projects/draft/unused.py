@@ -37,6 +37,10 @@ def unused_tables(
             reasons[name] = f"it is reached through {holder}, which is not used"
         if name in reasons and routes.previous.get(name, main) != main:
             reasons[name] += _direct_link(name, main, links)
+    read = [far for near, far, _ in routes.further if near not in reasons]
+    for name in read:
+        reasons.pop(name, None)
+        read += [each for each, holder in routes.merged.items() if holder == name]
     return reasons
 
 
