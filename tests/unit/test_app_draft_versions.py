@@ -190,3 +190,10 @@ def test_a_forecast_reads_the_past_of_any_kind_of_label(tmp_path, values):
     draft_project(tmp_path / "p", "p", [file], "returned", format=Format(), ahead=days(1))
     actual = joined(tmp_path, rows, "date").item_stock__returned_last
     assert actual.dropna().to_dict() == rows.groupby("item_id").returned.shift(2).dropna().to_dict()
+
+
+@pytest.mark.parametrize("suffix", ["pst", "cet", "local", "utc_8", "utc", "first"])
+def test_another_zone_in_a_name_gets_a_warning(tmp_path, suffix):
+    """Read as UTC, a later call in California would precede its order."""
+    output = _init(tmp_path, orders=_orders().rename(columns={"ordered_at": f"time_{suffix}"}))
+    assert ("seems to name a time zone" in output) == (suffix not in ("utc", "first"))

@@ -35,7 +35,7 @@ from tondo.app.projects.draft.time_columns import are_years
 from tondo.app.projects.draft.time_readings import clock_notes, reading_notes, time_samples
 from tondo.app.projects.draft.unread_input import unread_part_notes
 from tondo.app.projects.draft.unread_times import UnreadTime
-from tondo.app.projects.draft.utc_columns import with_utc_columns
+from tondo.app.projects.draft.utc_columns import other_zone_notes, with_utc_columns
 from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn, Remarks, Unclear
 from tondo.features.reading.file_ranges import range_remarks
@@ -234,6 +234,7 @@ def _read(
                 notes.append(f"{raw.name} is empty for {lacking[0].name}{more}: no such column.")
     by_file, final, remarks = _typed(files, findings, reading, optional)
     rows = pa.concat_tables(by_file.values())
+    notes += other_zone_notes(group.name, times, final)
     notes += [f"Check: {text}." for text in range_remarks(by_file)]
     for name in (name for name in samples if name in rows.column_names):
         notes += reading_notes(group.name, name, samples[name], rows[name])

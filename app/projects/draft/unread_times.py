@@ -33,6 +33,8 @@ _MONTH_AND_YEAR = (
     rf"(uary|ruary|ch|il|e|y|ust|t|tember|ober|ember)?[-/. ']+{_YEAR}$"
 )
 _CLEAR_NAME = re.compile(r"(^|_)(?<!to_)(date|datetime|timestamp|datum|fecha)$|_(at|dt|ts)$")
+_PERIOD_NAME = re.compile(r"week|(^|_)(wk|qtr|yyyyww|yyyyq)(_|$)|quarter|period|term|semester")
+_NUMBERED_PERIOD = r"^(19|20)\d\d([0-5]\d|[1-4])$"
 _LENGTH_NAME = re.compile(r"(^|_)(age|since|until|before|after|days|months|years|per)_")
 _DATE_INSIDE = (
     r"^\PL{0,3}(19|20)\d\d ?[-/.年년] ?\d\d? ?[-/.月월] ?\d\d?(\D.{0,20})?$"
@@ -97,7 +99,8 @@ def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
         return None  # years and times of day are combined with other columns later
     is_named = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
     matches = texts.filter(pc.match_substring_regex(texts, r"\d" if is_named else _DATE_INSIDE))
-    periods = texts.filter(pc.match_substring_regex(texts, _PERIOD))
+    pattern = f"{_PERIOD}|{_NUMBERED_PERIOD}" if _PERIOD_NAME.search(raw.name) else _PERIOD
+    periods = texts.filter(pc.match_substring_regex(texts, pattern))
     if are_periods := len(periods) >= max(2, MOSTLY * len(texts)):
         matches = periods
     elif len(matches) < max(_FEWEST_TIMES, MOSTLY * len(texts)):

@@ -1,19 +1,24 @@
-"""Keeps the time zone of --times from shifting columns whose names say that they are in UTC."""
+"""Heeds the time zones in the names of columns, such as ordered_at_utc."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from tondo.features.reading.format import Format
 
 _UTC = re.compile(r"(^|_)(gmt|zulu)(_|$)|(^|_)utc|utc(_|$)")
+_OTHER_ZONE = re.compile(
+    r"(?:^|_)([pmce][sd]?t|[cew]es?t|[bijk]st|a[ecw][sd]t|nz[sd]t|sgt|hkt|msk|brt|local|lcl|lt"
+    r"|pacific|eastern|central|mountain|london|berlin|paris|tokyo|sydney|nyc?|new_york"
+    r"|(?:utc|gmt)_?(?:plus_?|minus_?)?[1-9]\d?)(?:_|$)"
+)
 
 
 def with_utc_columns(table: str, times: Sequence[str], format: Format) -> tuple[Format, list[str]]:
     """The format for a table with these time columns, and notes for the user."""
-    in_utc = [name for name in times if _UTC.search(name)]
+    in_utc = [name for name in times if _UTC.search(name) and not _OTHER_ZONE.search(name)]
     if not in_utc or format.zone in (None, "UTC"):
         return format, []
     names = ", ".join(f"{table}.{name}" for name in in_utc)
@@ -25,3 +30,14 @@ def with_utc_columns(table: str, times: Sequence[str], format: Format) -> tuple[
         f"{format.zone}, not UTC. Add Z to such values, or remove the other times of {table}."
     )
     return format, [warning]
+
+
+def other_zone_notes(table: str, times: Sequence[str], format: Format) -> Iterator[str]:
+    """Warnings for names such as created_at_pst. Abbreviations are too ambiguous to apply."""
+    for name in times if format.zone else ():
+        if match := _OTHER_ZONE.search(name):
+            yield (
+                f"Check: {table}.{name} seems to name a time zone ({match[1]}), and is read as "
+                f"{format.zone}. If they differ, later events may count as earlier ones: name the "
+                "zone with --times, or write the times with their offset."
+            )
