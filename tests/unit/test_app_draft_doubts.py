@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import runpy
 from pathlib import Path
 
 import numpy as np
@@ -347,3 +348,20 @@ def test_suppressed_counts_do_not_turn_a_quantity_into_classes(tmp_path: Path) -
     counts = [str(n % 40) if n % 40 >= 5 else "<5" for n in range(600)]
     with pytest.raises(BadInput, match="has numbers, but also '<5'"):
         _init(tmp_path, orders=_orders().assign(returned=counts))
+
+
+def test_a_survey_is_split_by_row(tmp_path: Path) -> None:
+    """A split by its answers would test only on combinations that training never had."""
+    answers = np.random.default_rng(0).choice(["a", "b"], (600, 3))
+    output = _init(tmp_path, survey=pd.DataFrame(answers, columns=["sex", "plan", "returned"]))
+    assert "Requests supply sex, plan." in output
+    assert 'by="row_number"' in (tmp_path / "p/models/returned/model.py").read_text()
+    prepared = runpy.run_path(str(tmp_path / "p/prepare.py"))["prepare"](tmp_path / "p/raw")
+    assert prepared["survey"].to_pandas().equals(pd.read_parquet(tmp_path / "p/data"))
+
+
+def test_numbered_weeks_are_named(tmp_path: Path) -> None:
+    """They would otherwise be a quantity, and the split random, without a warning."""
+    orders = _orders()
+    orders["year_week"] = orders.pop("ordered_at").dt.strftime("%G%V").astype(int)
+    assert "year_week has values such as '202001'" in _init(tmp_path, orders=orders)

@@ -27,7 +27,7 @@ from tondo.app.projects.draft.memorizing import find_memorized
 from tondo.app.projects.draft.mixed_rows import mixed_row_notes
 from tondo.app.projects.draft.omissions import explain_omissions
 from tondo.app.projects.draft.outcomes import Outcome, outcome_of
-from tondo.app.projects.draft.preparing import counted_values
+from tondo.app.projects.draft.preparing import counted_values, unused_name, with_row_number
 from tondo.app.projects.draft.related import Related
 from tondo.app.projects.draft.routes import Routes, find_routes
 from tondo.app.projects.draft.row_counts import join_notes
@@ -40,7 +40,7 @@ from tondo.app.projects.draft.split_notes import (
     memorized_note,
     random_split_note,
 )
-from tondo.app.projects.draft.splitting import Subject, find_subject, row_identity
+from tondo.app.projects.draft.splitting import Subject, find_subject, repeat_by_chance, row_identity
 from tondo.app.projects.draft.steps import AddTime
 from tondo.app.projects.draft.tables import SERIES, Table
 from tondo.app.projects.draft.tenants import Tenants
@@ -210,6 +210,11 @@ def choose(
     ]
     histories = [with_steady_windows(history, main, time, lag) for history in histories]
     by, split_notes = _split(main, outcome, time, subject)
+    if by and not subject and main.is_complete and repeat_by_chance(main, by):
+        by = [unused_name("row_number", main.columns)]
+        main = with_row_number(main, by[0])
+        routes.changes.setdefault(name, []).append(f"has {by[0]}, by which rows are split")
+        split_notes = [random_split_note(main, by)]
     if time and by and not guidance.key and _has_one_time(main, by, time):
         by, split_notes = [], []  # a split by time keeps such rows together too
     views: list[History | Facts] = [*histories, *facts]

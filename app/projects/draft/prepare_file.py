@@ -16,6 +16,7 @@ from tondo.app.projects.draft.source_text import WIDTH, literal, word
 from tondo.app.projects.draft.steps import (
     AddConstant,
     AddPeriodEnd,
+    AddRowNumber,
     AddTime,
     AddTimeOfDay,
     AddUp,
@@ -120,6 +121,8 @@ class PrepareFile:
                 return "cast", "_typed", [literal(column), literal(dtype)]
             case AddConstant(column):
                 return "add_constant", "_keyed", [literal(column)]
+            case AddRowNumber(column):
+                return "add_row_number", "_numbered", [literal(column)]
             case AddTime(column, parts, zone):
                 options = [_dict("parts", dict(parts)), *_keywords(zone=zone)]
                 return "add_time", "_timed", [literal(column), *options]

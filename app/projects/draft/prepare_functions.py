@@ -110,6 +110,11 @@ def add_constant(table: pa.Table, column: str) -> pa.Table:
     return table.add_column(0, column, pa.repeat(column, len(table)))
 
 
+def add_row_number(table: pa.Table, column: str) -> pa.Table:
+    """Numbers the rows, for a random split."""
+    return table.append_column(column, pa.array(range(1, len(table) + 1), pa.int64()))
+
+
 def add_time(table: pa.Table, column: str, parts: dict[str, str], zone: str) -> pa.Table:
     """Adds the start of the period that columns such as year and month name; null if invalid.
 

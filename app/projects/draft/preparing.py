@@ -25,7 +25,14 @@ from tondo.app.projects.draft.measures import (
 )
 from tondo.app.projects.draft.prepare_functions import add_period_end
 from tondo.app.projects.draft.source_text import word
-from tondo.app.projects.draft.steps import AddPeriodEnd, AddUp, DropLater, LookUp, Pairs
+from tondo.app.projects.draft.steps import (
+    AddPeriodEnd,
+    AddRowNumber,
+    AddUp,
+    DropLater,
+    LookUp,
+    Pairs,
+)
 from tondo.app.projects.draft.tables import Column, Table
 from tondo.features.reading.format import Format
 from tondo.training.package.arrays import Floats
@@ -64,6 +71,13 @@ def with_lookups(table: Table, other: Table, join: Join, names: Mapping[str, str
     added = {new: replace(take(other.columns[old], rows), name=new) for new, old in names.items()}
     step = LookUp(other.steps, join.pairs, tuple(names.items()))
     return replace(table, columns={**table.columns, **added}, steps=(*table.steps, step))
+
+
+def with_row_number(table: Table, name: str) -> Table:
+    """The table with a column that numbers its rows from 1."""
+    column = Column(name, "int", pa.array(np.arange(1, table.rows + 1)))
+    steps = (*table.steps, AddRowNumber(name))
+    return replace(table, columns={**table.columns, name: column}, steps=steps)
 
 
 def with_period_end(table: Table, name: str, start: str, period: str, zone: str) -> Table:

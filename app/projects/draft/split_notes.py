@@ -15,8 +15,9 @@ def random_split_note(table: Table, by: Sequence[str]) -> str:
     """The note for a table without subjects or a time, whose rows are identified ``by`` columns."""
     has_repeats = count_groups(key_codes(table, by)) < 0.9 * table.rows
     together = f", keeping those with the same {' and '.join(by)} together" if has_repeats else ""
+    rows = "rows with new combinations of them," if has_repeats else "more rows"
     return (
-        f"Rows are split at random{together}, so the score holds for more rows from the same "
+        f"Rows are split at random{together}, so the score holds for {rows} from the same "
         "subjects and period. To test on new subjects, add --key COLUMN; on later rows, "
         f"--time COLUMN. Both take columns of {table.name}."
     )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -30,7 +31,7 @@ _FEWEST_GROUPS, _FEWEST_PEOPLE = 20, 6
 _FEWEST_REPEATS, _FEW_GROUPS = 10, 60
 _SAME, _ALIKE = 0.9, 0.1
 """Agreements within groups: nearly equal rows, and more than chance."""
-_MEASUREMENTS = 8
+_MEASUREMENTS, _MOST_LEVELS = 8, 100
 _LARGEST_GROUP = 0.2
 """A value with more of the rows than this is a default or a limit, and not a subject."""
 _MOST_COLUMNS, _APART, _KNOWN = 6, 0.95, 0.98
@@ -165,3 +166,13 @@ def row_identity(table: Table, outcome: Column) -> list[str]:
         if count_groups(key_codes(table, chosen)) > _APART * table.rows:
             break
     return chosen
+
+
+def repeat_by_chance(table: Table, names: Sequence[str]) -> bool:
+    """Whether rows are equal in these columns only because they have few possible values.
+
+    A split by them would test on other combinations, such as first-class women, than it trains on.
+    """
+    sizes = [table.columns[name].distinct for name in names]
+    groups = count_groups(key_codes(table, names))
+    return max(sizes) <= _MOST_LEVELS and math.prod(sizes) / 4 <= groups < table.rows / 2

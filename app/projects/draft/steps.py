@@ -43,6 +43,13 @@ class AddConstant:
 
 
 @dataclass(frozen=True, slots=True)
+class AddRowNumber:
+    """Adds a column that numbers the rows from 1."""
+
+    column: str
+
+
+@dataclass(frozen=True, slots=True)
 class AddTime:
     """Adds ``column``, a time; ``parts`` pairs units such as "year" with their columns."""
 
@@ -117,6 +124,7 @@ Step = (
     | DropDuplicates
     | Cast
     | AddConstant
+    | AddRowNumber
     | AddTime
     | AddTimeOfDay
     | FillStart
