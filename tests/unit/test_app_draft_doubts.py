@@ -365,3 +365,13 @@ def test_numbered_weeks_are_named(tmp_path: Path) -> None:
     orders = _orders()
     orders["year_week"] = orders.pop("ordered_at").dt.strftime("%G%V").astype(int)
     assert "year_week has values such as '202001'" in _init(tmp_path, orders=orders)
+
+
+def test_a_label_that_compares_two_columns_is_found(tmp_path: Path) -> None:
+    """There are too many pairs of rooms for each to repeat."""
+    orders = _orders()
+    booked, steps = np.random.default_rng(0).integers(1, 26, (2, 600))
+    assigned = (booked + steps * (orders.returned == "yes")) % 26
+    rooms = np.array([f"room {number}" for number in range(26)])
+    orders = orders.assign(booked=rooms[booked], assigned=rooms[assigned])
+    assert "booked and assigned together determine returned" in _init(tmp_path, orders=orders)

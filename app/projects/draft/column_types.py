@@ -159,6 +159,10 @@ def _of_typed(raw: RawColumn, values: pa.Array) -> Finding:
     dtype, why = natural_type(values.type)
     if dtype and dtype.startswith("map"):
         return Finding(None, "init makes no features from maps. Give each key its own column.")
+    if pa.types.is_list(values.type) and pa.types.is_struct(values.type.value_type):
+        return Finding(None, "it has lists of objects. Store those as the rows of a separate file.")
+    if pa.types.is_duration(values.type):
+        return Finding(None, "it has durations. Store them as numbers, such as seconds.")
     if pa.types.is_uint64(values.type) and pc.max(values).as_py() >= 2**63:
         return Finding(None, "it has integers of 2^63 or more. Store them as text or floats.")
     if pa.types.is_float64(values.type) and are_whole(values):

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
 
 import numpy as np
+import pyarrow.compute as pc
 
 from tondo.app.projects.draft.formulas import (
     curve_columns,
@@ -17,6 +19,7 @@ from tondo.app.projects.draft.formulas import (
 from tondo.app.projects.draft.measures import (
     Ints,
     Mask,
+    correlation,
     count_groups,
     group_agreement,
     group_codes,
@@ -37,7 +40,7 @@ _SUSPICIOUS = 0.7
 _NOTICEABLE = 0.02
 _ENOUGH, _TOGETHER = 10, 0.9
 """The rows without an outcome from which something follows, and the share that has to agree."""
-_FEWEST_GROUPS, _MOST_CATEGORIES = 20, 30
+_FEWEST_GROUPS, _MOST_CATEGORIES, _MOST_COMPARED = 20, 30, 60
 
 
 @dataclass(frozen=True)
@@ -118,7 +121,19 @@ class Evidence:
             names = formula_columns(quantities, numbers(take(label, self.rows))[some])
         if not names and self.outcome.answer != "value":
             names = rule_columns(quantities, categories, outcomes)
-        return names or lookup_columns(categories, outcomes)
+        return names or lookup_columns(categories, outcomes) or self._compared(columns)
+
+    def _compared(self, columns: Mapping[str, Column]) -> list[str]:
+        """Two columns whose equality is the outcome, such as the booked and the assigned room."""
+        if self.outcome.answer != "probability":
+            return []
+        keys = {n: c.values[:_FORMULA_SAMPLE] for n, c in columns.items() if c.is_key}
+        for a, b in itertools.combinations([*keys][:_MOST_COMPARED], 2):
+            if keys[a].type == keys[b].type:
+                is_equal = np.asarray(pc.equal(keys[a], keys[b]).fill_null(False), np.float64)
+                if abs(correlation(is_equal, self.outcomes[:_FORMULA_SAMPLE, 0])) > 0.99:
+                    return [a, b]
+        return []
 
     def nearly_determining(self, columns: Mapping[str, Column]) -> list[str]:
         """The names of a few columns from which a flexible model predicts almost perfectly."""

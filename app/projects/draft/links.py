@@ -446,10 +446,14 @@ def _add_if_matching(source: _Key, target: _Key, links: Links) -> None:
 
 def _mismatch(source: _Key, target: _Key) -> str:
     amount = "almost no" if source.texts & target.texts else "no"
-    folded = [{text.strip().casefold() for text in key.texts} for key in (source, target)]
-    if len(folded[0] & folded[1]) > 2 * len(source.texts & target.texts):
-        names = f"{'.'.join(source.name)} and {'.'.join(target.name)}"
-        return f"{names} have {amount} values in common, as they differ in case or spaces"
+    for difference, padding in (("case or spaces", ""), ("leading zeros", "0")):
+        ours, theirs = (
+            {text.strip().casefold().lstrip(padding) for text in key.texts}
+            for key in (source, target)
+        )
+        if len(ours & theirs) > 2 * len(source.texts & target.texts):
+            names = f"{'.'.join(source.name)} and {'.'.join(target.name)}"
+            return f"{names} have {amount} values in common, as they differ in {difference}"
     return (
         f"{'.'.join(source.name)} and {'.'.join(target.name)} have {amount} values in common "
         f"(for example {source.values[0].as_py()!r} and {target.values[0].as_py()!r})"

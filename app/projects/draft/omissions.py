@@ -71,6 +71,8 @@ def _reason(table: Table, column: Column, routes: Routes) -> str:
         return "it has only one value"
     if column.dtype == "time":
         return "it is a time, but not one from which the model counts these rows"
+    if (table.name, name) in routes.ids and column.dtype == "str" and not is_named_id(column):
+        return "it is taken for a key, as another table has the same values"
     if (table.name, name) in routes.ids or (says_id(name) and column.is_key):
         return "it is an id"
     if is_named_id(column):
