@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from tondo.app.projects.draft.future_times import is_plausible
 from tondo.app.projects.draft.measures import count_groups, group_codes
-from tondo.app.projects.draft.snapshots import stamped_period
+from tondo.app.projects.draft.snapshots import has_some_dates, stamped_period
 from tondo.app.projects.draft.tables import Table
 from tondo.features.durations import DAY, HOUR
 
@@ -45,6 +45,11 @@ def repeats_part(table: Table, time: str, part: str) -> bool:
 
 def calendar_notes(table: Table, time: str) -> Iterator[str]:
     """Says in which time zone the calendar features are computed, if the user named none."""
+    if time and has_some_dates(table.columns[time], table.format.zone or "UTC"):
+        yield (
+            f"Check: many values of {time} are exactly midnight. If their time of day was lost, "
+            "their hour is wrong, and they count before the other rows of their day."
+        )
     if time and table.local_zone and table.local_zone != table.format.zone:
         yield f"Calendar features use the time in {table.local_zone}."
     elif time and (table.zone or table.format.zone is None):

@@ -51,7 +51,8 @@ class Past:
         count = counts[self._next] - counts[self._first]
         return np.asarray((sums[self._next] - sums[self._first]) / np.where(count, count, np.nan))
 
-    def latest(self) -> Ints:
-        """The row number of the latest earlier event; -1 if there is none."""
+    def latest(self, end: float = 0) -> Ints:
+        """The row number of the latest event before ``end``, as in ``count``; -1 if none."""
         rows = np.append(self._rows, -1)
-        return np.where(self._next > self._first, rows[self._next - 1], -1)
+        following = self._index(self._moments + end) if end else self._next
+        return np.where(following > self._first, rows[following - 1], -1)

@@ -18,6 +18,7 @@ from tondo.app.projects.draft.coverage import coverage_notes
 from tondo.app.projects.draft.damaged_cells import EXPORT_IN_FULL
 from tondo.app.projects.draft.dominant_keys import dominant_key_notes
 from tondo.app.projects.draft.duplicates import without_duplicates
+from tondo.app.projects.draft.early_rows import mixed_zone_notes
 from tondo.app.projects.draft.file_names import file_name_notes
 from tondo.app.projects.draft.future_times import future_notes
 from tondo.app.projects.draft.guidance import Ask, listed, no_answer, read_guidance
@@ -152,6 +153,7 @@ def draft_project(
         *text_feature_notes(choices),
         *dominant_key_notes(choices),
         *(n for table, at in _event_tables(choices) for n in early_time_notes(table, at)),
+        *mixed_zone_notes([table for table, at in choices.sources().values() if at]),
         *future_notes(choices.sources().values()),
     ]
     if choices.assumptions:

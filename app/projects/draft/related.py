@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from tondo.app.projects.draft.completions import OpenRows, completion_times
+from tondo.app.projects.draft.early_rows import recent_row_note
 from tondo.app.projects.draft.event_times import (
     Validity,
     companions,
@@ -569,6 +570,8 @@ class Related:
         if (share := self._evidence.explained(past.count())) > limit:
             self._require_kept(table, f"the number of its rows explains {share:.0%} of the outcome")
         chosen = self._aggregated(table, latest_flags(table, keys, time), past, limit)
+        if self._time:
+            self._screening.note(recent_row_note(table.name, chosen, past, self._evidence))
         self.histories.append(
             History(
                 keys,
