@@ -375,3 +375,11 @@ def test_a_label_that_compares_two_columns_is_found(tmp_path: Path) -> None:
     rooms = np.array([f"room {number}" for number in range(26)])
     orders = orders.assign(booked=rooms[booked], assigned=rooms[assigned])
     assert "booked and assigned together determine returned" in _init(tmp_path, orders=orders)
+
+
+def test_a_file_with_another_decimal_sign_stops_init(tmp_path: Path) -> None:
+    """The column would otherwise become text, and be left out."""
+    _orders()[:300].to_csv(tmp_path / "orders_1.csv", index=False)
+    _orders()[300:].to_csv(tmp_path / "orders_2.csv", index=False, sep=";", decimal=",")
+    with pytest.raises(BadInput, match=r"amount has '\d+,\d+' in orders_2"):
+        _init(tmp_path)

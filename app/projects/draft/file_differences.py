@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
@@ -11,6 +12,7 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.draft.findings import Finding
 from tondo.app.projects.draft.raw_columns import RawColumn
 
+_SAMPLE = 1_000
 _OFFSET = r"\d:\d\d(?:[.,]\d+)? ?(?:Z|UTC|GMT|[-+]\d\d(?::?\d\d)?)\s*$"
 
 
@@ -27,6 +29,23 @@ def require_one_encoding(columns: Sequence[RawColumn], encoding: str | None) -> 
                         f"{texts[0].as_py()!r}",
                         "Save all files as UTF-8, and leave out --encoding.",
                     )
+
+
+def require_one_decimal_sign(raw: RawColumn) -> None:
+    """Raises BadInput if one file writes a column like 77,32 and another like 77.32."""
+    examples: dict[str, str] = {}
+    for part, sign in itertools.product(raw.parts if raw.files[1:] else (), ",."):
+        texts = part.texts.drop_null()[:_SAMPLE]
+        fractions = texts.filter(
+            pc.match_substring_regex(texts, rf"^-?\d+[{sign}](\d\d?|\d{{4,}})$")
+        )
+        if len(fractions) > max(2, len(texts) / 2):
+            examples.setdefault(sign, f"{fractions[0].as_py()!r} in {part.file}")
+    if len(examples) == 2:
+        raise BadInput(
+            f"{raw.name} has {examples[',']}, but {examples['.']}",
+            "Save all files of the table with the same decimal sign.",
+        )
 
 
 def spelling_notes(raw: RawColumn, finding: Finding, zone: str) -> Iterator[str]:

@@ -24,6 +24,7 @@ from tondo.app.projects.draft.damaged_cells import (
     huge_number_notes,
 )
 from tondo.app.projects.draft.file_differences import (
+    require_one_decimal_sign,
     require_one_encoding,
     spelling_notes,
 )
@@ -208,6 +209,7 @@ def _read(
     raws = raw_columns(files, format)
     for raw in raws:
         raw.is_code = is_code(raw)
+        require_one_decimal_sign(raw)
     require_one_encoding(raws, format.encoding)
     inferred = table_types(raws, format, is_time, is_outcome)
     findings, notes = inferred.findings, inferred.notes
