@@ -48,12 +48,14 @@ _WITH_NAMES = tuple(
     )
 )
 _NUMERIC = re.compile(rf"(\d{{1,4}})([-/.])(\d{{1,2}})\2(\d{{4}}|\d{{1,2}}){_REST}")
+_EAST_ASIAN = re.compile(r"^(\d{4})[年년] ?(\d\d?)[月월] ?(\d\d?)[日일] ?")
 _MONTH_ONLY = re.compile(r"((?:19|20)\d\d)-(\d\d)")
 _MONTH_AND_SHORT_YEAR = re.compile(rf"{_MONTH}[-/ ']+(?P<year>\d\d)")
 _CLOCK_CHANGES = tuple(
     (re.compile(form), plain)
     for form, plain in (
         (r"^(?:[ ,]+(?:at |um |- )?|[:t])| uhr$| \([^()]*\)$", " "),
+        (r"^ (\d\d?)\.(\d\d)\.(\d\d)\b", r" \1:\2:\3"),  # as Oracle writes it
         (r"([ap])\. ?m\.", r"\1m"),
         (r"^ (\d{1,2}) ?([ap]m)", r" \1:00 \2"),
         (r"(?:gmt|utc)(?=[+-]\d\d)", ""),
@@ -67,6 +69,7 @@ def respelled(text: str, order: str | None) -> tuple[str, bool]:
     ``order`` is that of dates such as 01/02/25. Text that is not understood is returned as it is.
     """
     plain = _WEEKDAY.sub("", " ".join(text.lower().split()))
+    plain = _EAST_ASIAN.sub(r"\1/\2/\3 ", plain).rstrip()
     if match := _MONTH_ONLY.fullmatch(plain):
         return f"{plain}-01", False
     if match := _NUMERIC.fullmatch(plain):

@@ -11,6 +11,7 @@ import pytest
 import tondo
 from tests.unit.test_app_draft_doubts import _init, _orders
 from tondo.app.projects.draft.project import draft_project
+from tondo.app.projects.draft.tables import read_tables
 from tondo.features import days
 from tondo.features.reading.format import Format
 
@@ -197,3 +198,13 @@ def test_another_zone_in_a_name_gets_a_warning(tmp_path, suffix):
     """Read as UTC, a later call in California would precede its order."""
     output = _init(tmp_path, orders=_orders().rename(columns={"ordered_at": f"time_{suffix}"}))
     assert ("seems to name a time zone" in output) == (suffix not in ("utc", "first"))
+
+
+@pytest.mark.parametrize("form", ["%d-%b-%y %I.%M.%S.%f %p", "%Y年%m月%d日 %H:%M:%S"])
+def test_times_as_oracle_and_japanese_programs_write_them(tmp_path, form):
+    """They are the same instants."""
+    orders = _orders()
+    orders.to_csv(tmp_path / "orders.csv", index=False, date_format=form)
+    (table,) = read_tables([tmp_path], Format())
+    expected = orders.ordered_at.dt.tz_localize("UTC").to_list()
+    assert table.columns["ordered_at"].values.to_pylist() == expected

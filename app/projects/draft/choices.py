@@ -268,7 +268,7 @@ def choose(
         screening.left_out.pop(column, None)
     unused = unused_tables(tables, name, links, routes)
     if not (inputs or keys):
-        raise _nothing_to_learn(main, outcome, screening, unused)
+        raise _nothing_to_learn(main, time, outcome, screening, unused)
     require_links(guidance, routes, unused)
     require_key(guidance, _with_tenants(guidance.key, whole_keys), by, views)
     require_kept(guidance, [(name, column) for column in inputs], views, screening, unused)
@@ -475,13 +475,16 @@ def _no_time_to_forecast(main: Table) -> BadInput:
 
 
 def _nothing_to_learn(
-    main: Table, outcome: Outcome, screening: Screening, unused: Mapping[str, str]
+    main: Table, time: str, outcome: Outcome, screening: Screening, unused: Mapping[str, str]
 ) -> BadInput:
     reasons = [f"{n} is left out, because {screening.left_out[n]}." for n in screening.suspects]
     reasons += [f"{name} is not used, because {why}." for name, why in unused.items()]
+    reasons = reasons or ["Add tables with --data, or name another column."]
+    if time:
+        reasons.append("To forecast it from its earlier values, add a horizon such as --ahead 7d.")
     return BadInput(
         f"{main.name} has no column from which {outcome.column.name!r} could be learned",
-        " ".join(reasons) or "Add tables with --data, or name another column.",
+        " ".join(reasons),
     )
 
 

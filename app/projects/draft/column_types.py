@@ -183,6 +183,11 @@ def _of_text(
     elif not raw.is_text:
         finding = as_numbers(raw, column, values)
     if finding is not None and finding.dtype != "str":
+        if is_outcome and pc.equal(raw.texts(), "None").true_count:
+            finding.notes.append(
+                f"Check: {raw.name} has 'None' ({raw.place_of('None')}), which is read as unknown. "
+                "If it means zero, write 0."
+            )
         return finding
     if is_time:
         return as_times(raw, column, values, is_required=True)

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from tondo.app.projects.draft.event_times import is_period_of, later_share, often_later
 from tondo.app.projects.draft.ids import is_row_id
+from tondo.app.projects.draft.key_names import names_a_row_number
 from tondo.app.projects.draft.leaks import GroupOutcomes, comes_with
 from tondo.app.projects.draft.lifetime_totals import LifetimeTotals
 from tondo.app.projects.draft.measures import is_unique, numbers, take
@@ -48,6 +49,9 @@ def usable_columns(
     for name in names:
         column = table.columns[name]
         if not screening.keeps(table.name, name):
+            if names_a_row_number(name) and is_row_id(column):
+                screening.leave_out(table.name, name, "it is unique in nearly every row")
+                continue
             why = _leak(column, name in ids, groups, screening) if has_same_row else ""
             if why and screening.suspect(table.name, name, why):
                 continue

@@ -501,7 +501,7 @@ class Related:
             screening.note(self._evidence.presence_warning(name, is_listed))
         if is_listed.mean() < _NEARLY_ALL and not source and table.is_complete:
             screening.note(
-                f"{table.name} has a row for {is_listed.mean():.0%} of the rows of "
+                f"{table.name} has a row for {is_listed.mean():.0%} of the labeled rows of "
                 f"{self._main.name}; for the others, its features are empty."
             )
 
