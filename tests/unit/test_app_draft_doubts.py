@@ -165,8 +165,8 @@ def test_parts_of_a_table_can_be_combined_as_the_hint_says(tmp_path):
 @pytest.mark.parametrize(
     ("name", "spelling"),
     [
-        ("x", "%Y年%m月%d日 %H:%M"),
-        ("x", "%Y년 %m월 %d일"),
+        ("x", "%Y年%m月%d日 %H時%M分"),
+        ("x", "%Y년 %m월 %d일 %H시"),
         ("x", "[%d/%b/%Y:%H:%M:%S +0000]"),
         ("x", '="%Y-%m-%d %H:%M"'),
         ("x", "'%Y-%m-%d"),
