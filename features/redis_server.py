@@ -59,7 +59,7 @@ def rewrite_files(client: redis.Redis) -> None:
 
 def is_absent(error: redis.ResponseError) -> bool:
     """Whether the server does not have a command, as managed ones have no CONFIG."""
-    return str(error).lower().startswith("unknown command")
+    return str(error).lower().startswith(("unknown command", "unknown subcommand"))
 
 
 def _run_job(client: redis.Redis, job: str, status: str, start: Any) -> None:

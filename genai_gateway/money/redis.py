@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ import redis.asyncio
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 from redis.exceptions import ConnectionError as Lost
-from redis.exceptions import RedisError
+from redis.exceptions import RedisClusterException, RedisError, ResponseError
 
 from tondo.genai_gateway.clock import Clock
 from tondo.genai_gateway.errors import ConfigurationError, Unavailable
@@ -197,7 +198,10 @@ class RedisLedger(Ledger):
 
     def __init__(self, place: RedisPlace, clock: Clock | None = None) -> None:
         self._clock = clock
-        self._client = _client(place)
+        self._place = place
+        self._client = _client(redis.asyncio.Redis, place)
+        self._cluster: Any = None
+        self._is_detected = False
         self._script: Any = self._client.register_script(_SCRIPT)
         # The braces put all keys on the same node of a Redis cluster.
         self._base = f"{{{place.prefix}:llm}}:"
@@ -205,6 +209,8 @@ class RedisLedger(Ledger):
     async def close(self) -> None:
         """Closes the connections."""
         await self._client.aclose()
+        if self._cluster is not None:
+            await self._cluster.aclose()
 
     async def grant(self, replica: str, asks: Sequence[Ask]) -> list[Grant]:
         granted = await self._run("grant", replica, [_ask_fields(ask) for ask in asks])
@@ -232,20 +238,33 @@ class RedisLedger(Ledger):
 
     async def _run(self, what: str, replica: str, payload: object) -> Any:
         now = 0 if self._clock is None else self._clock.now()
+        arguments = [what, now, replica, json.dumps(payload)]
         try:
-            return await self._script([self._base], [what, now, replica, json.dumps(payload)])
-        except RedisError as error:
+            if not self._is_detected:
+                await self._detect_cluster()
+            if self._cluster is not None:  # loading a script would need every node to be up
+                return await self._cluster.eval(_SCRIPT, 1, self._base, *arguments)
+            return await self._script([self._base], arguments)
+        except (RedisError, RedisClusterException) as error:
             raise Unavailable(
                 f"the ledger's Redis cannot be reached: {error}",
                 "Check that it runs and is the primary.",
             ) from None
 
+    async def _detect_cluster(self) -> None:
+        """Switches to a client that follows failovers if the server is part of a Redis Cluster."""
+        with suppress(ResponseError):  # a user who may not run INFO
+            info = await self._client.info("cluster")
+            if info.get("cluster_enabled") and self._cluster is None:
+                self._cluster = _client(redis.asyncio.RedisCluster, self._place)
+        self._is_detected = True
 
-def _client(place: RedisPlace) -> redis.asyncio.Redis:
+
+def _client(kind: Any, place: RedisPlace) -> Any:
     try:
         file = place.password_file
         password = Path(file).read_text().strip() if file else None
-        return redis.asyncio.Redis.from_url(
+        return kind.from_url(
             place.url,
             password=password,
             socket_timeout=place.deadline_s,

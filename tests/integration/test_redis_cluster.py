@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import threading
 from collections.abc import Iterator
@@ -15,7 +16,7 @@ import redis
 
 from tests.contracts.event_log import Make, Place, clock, log, numbered
 from tests.contracts.event_log_erasure import *  # noqa: F403
-from tests.servers.redis import RedisCluster, redis_cluster
+from tests.servers.redis import RedisCluster, RedisServer, redis_cluster
 from tondo.features.clock import SystemClock
 from tondo.features.durations import SECOND
 from tondo.features.errors import Unavailable
@@ -28,7 +29,10 @@ from tondo.features.online.redis import (
 )
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.redis import RedisLog
+from tondo.features.stream.redis.servers import Servers
 from tondo.features.testing import ManualClock
+from tondo.genai_gateway.errors import GatewayError
+from tondo.genai_gateway.money.redis import RedisLedger, RedisPlace
 
 __all__ = ["clock", "log"]
 pytestmark = pytest.mark.redis
@@ -123,6 +127,51 @@ def test_a_replica_takes_over(tmp_path: Path) -> None:
             log.append(0, numbered(4))
             assert [event.row["number"] for event in log.read(0, 0, 9)] == [1, 2, 3, 4]
         copy.process.kill()
+
+
+def test_a_replica_takes_over_from_a_silent_primary(tmp_path: Path) -> None:
+    """The log, the cache and the ledger find it after one timeout, and an erasure at once."""
+    (tmp_path / "copy").mkdir()
+    with redis_cluster(tmp_path) as own, ExitStack() as stack:
+        primary = own.owner("{log.0}")
+        prefix = next(str(n) for n in itertools.count() if own.owner(f"{n}:llm") is primary)
+        replica = own.copy(primary, tmp_path / "copy")
+        stack.callback(replica.process.kill)
+        options = RedisOptions(own.url, 1.0)
+        cache, idle_cache = (
+            RedisTier(connect(options), prefix="{log.0}", cluster=partial(connect_cluster, options))
+            for _ in range(2)
+        )
+        idle_cache.put([(b"a", b"1", 600 * SECOND)])
+        assert cache.get([b"a"]) == [b"1"]
+        with closing(RedisLog(own.url, "log", 1, SystemClock(), replicas=1)) as safe:
+            safe.append(0, numbered(1))
+        log = stack.enter_context(closing(RedisLog(own.url, "log", 1, SystemClock(), timeout_s=2)))
+        servers = stack.enter_context(closing(Servers(own.url, 2, None)))
+        run = stack.enter_context(asyncio.Runner()).run
+        ledger = RedisLedger(RedisPlace(primary.url, prefix, deadline_s=1.0))
+        stack.callback(lambda: run(ledger.close()))
+        assert run(ledger.balances()) == []
+        primary.process.freeze()
+
+        def has_failed_over(node: RedisServer) -> bool:
+            with redis.Redis(port=node.port) as client:
+                slots = client.cluster("nodes")[f"127.0.0.1:{replica.port}"]["slots"]
+                return bool(slots) and client.cluster("info")["cluster_state"] == "ok"
+
+        others = [node for node in (*own.nodes, replica) if node is not primary]
+        replica.process.wait(lambda: all(map(has_failed_over, others)), 30)
+        with suppress(Unavailable):
+            log.end(0)
+        assert log.append(0, numbered(2)) == 2
+        with suppress(Unavailable):
+            cache.get([b"a"])
+        assert cache.get([b"a"]) == [b"1"]
+        with suppress(GatewayError):
+            run(ledger.balances())
+        assert run(ledger.balances()) == []
+        assert idle_cache.clear() == 1
+        assert replica.port in [server.info()["tcp_port"] for server in servers.all()]
 
 
 def test_a_cache_is_on_all_servers(tmp_path: Path) -> None:

@@ -287,3 +287,21 @@ def test_a_key_of_somebody_else_is_left_alone(
     with pytest.raises(Conflict, match="used for something else"):
         RedisLog(server.url, name, 1, ManualClock())
     assert client.lrange(name, 0, -1) == [b"a list"]
+
+
+def test_the_log_opens_and_erases_with_the_syntax_of_redis_6(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The installed server is newer, so its client refuses what Redis 6.0 would."""
+    execute = redis.Redis.execute_command
+
+    def as_redis_6(client: redis.Redis, command: str, *args: Any, **options: Any) -> Any:
+        assert command != "CONFIG GET" or len(args) == 1
+        assert command != "XRANGE" or args[1][:1] not in ("(", b"(")
+        return execute(client, command, *args, **options)
+
+    monkeypatch.setattr(redis.Redis, "execute_command", as_redis_6)
+    with redis_server(tmp_path) as own, closing(RedisLog(own.url, "log", 1, SystemClock())) as log:
+        log.append(0, numbered(1, 2, 3))
+        assert log.erase({0: [1]}) == 1
+        assert [event.row.get("number") for event in log.read(0, 0, 9)] == [1, None, 3]

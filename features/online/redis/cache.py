@@ -99,6 +99,7 @@ class RedisTier(CacheTier):
         self._find_servers()
         if self._cluster is None:
             return [self._client]
+        self._cluster.nodes_manager.initialize()  # no error would reveal a new primary
         return [self._cluster.get_redis_connection(node) for node in self._cluster.get_primaries()]
 
     def _find_servers(self) -> None:

@@ -101,7 +101,8 @@ def _chunks(redis: Any, stream: str) -> Iterator[list[Any]]:
     start = b"-"
     while entries := redis.xrange(stream, start, "+", count=_CHUNK):
         yield entries
-        start = b"(" + entries[-1][0]
+        offset, sequence = entries[-1][0].split(b"-")
+        start = b"%s-%d" % (offset, int(sequence) + 1)  # exclusive ranges need Redis 6.2
 
 
 def _mark(stream: str) -> str:

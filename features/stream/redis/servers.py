@@ -2,7 +2,8 @@
 
 In a cluster each partition is on one node, which several commands in a row need: a transaction, or
 an append followed by a wait for replicas. So a key's node gets them as a server of its own would.
-If the key has moved, they are sent again, to its new node.
+If the key has moved, they are sent again, to its new node. This bypasses the failover of
+redis-py, so the map of slots has to be refreshed here after every kind of failure.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ _MOVED = (
     exceptions.ClusterDownError,
     exceptions.ConnectionError,
     exceptions.RedisClusterException,
+    exceptions.TimeoutError,  # a machine that vanishes closes no connection
     exceptions.TryAgainError,
 )
 _PAUSE_S = 0.05
@@ -56,11 +58,16 @@ class Servers:
         self.any: Any = Redis.from_url(url, retry=Retry(NoBackoff(), 1), **options)
         is_cluster = is_in_cluster(self.any)
         self._cluster: Any = RedisCluster.from_url(url, **options) if is_cluster else None
+        self._is_map_stale = False
 
     def at(self, key: str, work: Callable[[Any], T]) -> T:
         """The result of ``work`` with the server that has a key."""
         if self._cluster is None:
             return work(self.any)
+        if self._is_map_stale:
+            # If some slots have no server, the old map may still be right for this key.
+            with suppress(exceptions.RedisError, exceptions.RedisClusterException):
+                self._refresh_map()
         end = time.monotonic() + self._patience_s
         while True:
             try:
@@ -71,6 +78,7 @@ class Servers:
                 raise
             except _MOVED:
                 if time.monotonic() > end:
+                    self._is_map_stale = True  # this call has no time left to refresh it
                     raise
             with suppress(exceptions.RedisError, exceptions.RedisClusterException):
                 self._cluster.exists(key)  # a single command makes the client look for the key
@@ -80,6 +88,7 @@ class Servers:
         """Every server that accepts writes."""
         if self._cluster is None:
             return [self.any]
+        self._refresh_map()  # a former primary would answer without an error
         return [self._cluster.get_redis_connection(node) for node in self._cluster.get_primaries()]
 
     def close(self) -> None:
@@ -87,6 +96,10 @@ class Servers:
         self.any.close()
         if self._cluster is not None:
             self._cluster.disconnect_connection_pools()
+
+    def _refresh_map(self) -> None:
+        self._is_map_stale = False
+        self._cluster.nodes_manager.initialize()
 
 
 def check_durable(server: Any, url: str) -> None:
@@ -114,7 +127,9 @@ def check_durable(server: Any, url: str) -> None:
 def _configuration(server: Any) -> dict[str, str]:
     """The settings that matter, as far as the server shows them."""
     try:
-        return dict(server.config_get(*_REQUIRED, _POLICY))
+        # Redis 6 takes only one name at a time.
+        answers = [server.config_get(name) for name in (*_REQUIRED, _POLICY)]
+        return {name: value for answer in answers for name, value in answer.items()}
     except exceptions.ResponseError as error:
         if not (is_absent(error) or isinstance(error, exceptions.NoPermissionError)):
             raise
