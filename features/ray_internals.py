@@ -340,6 +340,36 @@ def client_target(url: str, headers: Mapping[str, str], metadata: Mapping[str, s
     return ClusterInfo(url, metadata=dict(metadata or {}), headers=dict(headers))
 
 
+def job_client(dashboard: str) -> Any:
+    """Ray's job client for exactly this dashboard. Raises OSError or RuntimeError if it is down."""
+    from ray.job_submission import JobSubmissionClient
+
+    client = _pinned_client(JobSubmissionClient, dashboard)
+    client._check_connection_and_version(min_version="2.0")
+    return client
+
+
+def list_actors(dashboard: str, limit: int) -> list[Any]:
+    """The states of the actors that exactly this dashboard knows."""
+    from ray.util.state.api import StateApiClient
+    from ray.util.state.common import ListApiOptions, StateResource
+
+    client, options = _pinned_client(StateApiClient, dashboard), ListApiOptions(limit=limit)
+    return list(client.list(StateResource.ACTORS, options, raise_on_missing_output=False))
+
+
+def _pinned_client(kind: type, dashboard: str) -> Any:
+    """Skips the constructor, which prefers ``RAY_API_SERVER_ADDRESS`` and ``RAY_ADDRESS``.
+
+    Changing these variables instead would redirect the user's own clients in other threads.
+    """
+    from ray.dashboard.modules.dashboard_sdk import SubmissionClient
+
+    client: Any = object.__new__(kind)
+    SubmissionClient.__init__(client, dashboard)
+    return client
+
+
 def is_state_client() -> bool:
     """Whether a client of Ray's state API is being created further up in this call stack.
 

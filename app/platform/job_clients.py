@@ -21,17 +21,16 @@ def get_job_submission_client_cluster_info(
     *,
     headers: Mapping[str, str] | None = None,
     metadata: Mapping[str, str] | None = None,
-    dashboard: str = "",
     **unused: Any,
 ) -> Any:
     """Where a client of Ray sends its requests, and with which headers. Ray chose this name.
 
-    ``address`` is the dashboard's URL, or ``auto``. The platform's own client passes ``dashboard``.
+    ``address`` is the dashboard's URL, or ``auto``.
     """
     submitter = current_submitter()
     # The state API only reads, and Ray Train and Ray Data depend on it.
-    if dashboard or submitter is None or is_state_client():
-        url = dashboard or (find_dashboard() if address == "auto" else address)
+    if submitter is None or is_state_client():
+        url = find_dashboard() if address == "auto" else address
         return client_target(url, headers or {}, metadata)
     others = {n: value for n, value in (headers or {}).items() if n.lower() != "authorization"}
     identity = {"Authorization": f"Bearer {job_token()}", PROJECT_HEADER: submitter.project}

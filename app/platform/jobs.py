@@ -9,6 +9,7 @@ from typing import Any
 
 from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
 from tondo.app.platform.cluster import Cluster, quiet_ray
+from tondo.features.ray_internals import job_client
 
 _POLL_SECONDS = 0.5
 _CHORE = "chore"
@@ -34,11 +35,8 @@ def client(cluster: Cluster) -> Any:
 
     os.environ.update(cluster.environment)
     quiet_ray()
-    from ray.job_submission import JobSubmissionClient
-
     try:
-        # Inside a job, Ray ignores the address and passes the keyword on to job_clients.py.
-        return JobSubmissionClient(cluster.dashboard, dashboard=cluster.dashboard)
+        return job_client(cluster.dashboard)
     except (OSError, RuntimeError) as error:
         raise Unavailable(
             f"the dashboard at {cluster.dashboard} does not answer: {error}", "Run: tondo status"

@@ -14,6 +14,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.job_outcomes import Outcome, outcome
 from tondo.app.platform.jobs import failure, follow, forget, open_jobs, stop, stop_chores, submit
+from tondo.features.ray_internals import list_actors
 
 
 def test_who_leaves_a_cluster_leaves_no_chore() -> None:
@@ -120,3 +121,25 @@ def test_a_failing_dashboard_is_unavailable(status: int) -> None:
     """Like one that is gone, whatever it answers."""
     with answering(lambda *_: (status, b"")) as url, pytest.raises(Unavailable, match=url):
         open_jobs(Cluster("x", "127.0.0.1:1", url, "/home", {}))
+
+
+@pytest.mark.parametrize("variable", ["RAY_ADDRESS", "RAY_API_SERVER_ADDRESS"])
+def test_rays_variables_do_not_redirect_requests(
+    monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    """A shell may have them set for another cluster."""
+    actors = {"result": [], "total": 0, "num_after_truncation": 0, "num_filtered": 0}
+    answers = {
+        "/api/version": {"ray_version": "9.9"},
+        "/api/jobs/": {"submission_id": "train-m", "job_id": ""},
+        "/api/v0/actors": {"result": True, "data": {"result": actors}},
+    }
+
+    def dashboard(_: str, path: str, *__: object) -> tuple[int, bytes]:
+        return 200, json.dumps(answers[path.partition("?")[0]]).encode()
+
+    with answering(dashboard) as url, answering_about_jobs(500) as other:
+        monkeypatch.setenv(variable, other.dashboard)
+        cluster = Cluster("x", "127.0.0.1:1", url, "/home", {})
+        assert submit(cluster, "train-m", ["train", "m"], {}) == "train-m"
+        assert list_actors(url, limit=10) == []
