@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
@@ -12,6 +14,10 @@ from tondo.features.clock import Clock
 from tondo.serving.errors import Unauthorized
 
 _LONGEST = 256
+_UNLISTED_HINT = (
+    "Have it send only the groups that are assigned to this application (Entra sends at most 200), "
+    "or add the user to the project by name."
+)
 
 
 class SignOnSettings(Protocol):
@@ -28,10 +34,14 @@ class SignOnSettings(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Person:
-    """A signed-in user, with the groups that the provider lists for them."""
+    """A signed-in user, with the groups that the provider lists for them.
+
+    ``has_unlisted_groups`` means that the provider left their groups out of the token.
+    """
 
     name: str
     groups: tuple[str, ...]
+    has_unlisted_groups: bool = False
 
 
 class SingleSignOn:
@@ -50,7 +60,7 @@ class SingleSignOn:
         known and it does not answer.
         """
         claims = self._tokens.claims(token)
-        return Person(self._name(claims), self._groups(claims))
+        return Person(self._name(claims), self._groups(claims), self._omits_groups(claims))
 
     def _name(self, claims: Mapping[str, Any]) -> str:
         is_verified = claims.get("email_verified") is True
@@ -77,6 +87,29 @@ class SingleSignOn:
                 "Set sign_on.groups_claim to the one that is.",
             )
         return tuple(groups)
+
+    def _omits_groups(self, claims: Mapping[str, Any]) -> bool:
+        """Whether the token only refers to the groups, as Entra's do for users with too many."""
+        claim, elsewhere = self._settings.groups_claim, claims.get("_claim_names")
+        is_distributed = isinstance(elsewhere, Mapping) and claim in elsewhere
+        is_flagged = claim == "groups" and claims.get("hasgroups") in (True, "true")
+        return not claims.get(claim) and (is_distributed or is_flagged)
+
+
+def report_unlisted_groups(name: str, *, has_roles: bool) -> None:
+    """Raises Unauthorized for a user whose groups are unknown, unless they have roles by name.
+
+    Such users keep those roles, and a warning is logged once.
+    """
+    what = f"the provider left the groups of {name} out of the token, so they grant no roles"
+    if not has_roles:
+        raise Unauthorized(what, _UNLISTED_HINT)
+    _warn_once(f"{what}. {_UNLISTED_HINT}")
+
+
+@functools.lru_cache(maxsize=1_024)
+def _warn_once(message: str) -> None:
+    logging.getLogger("tondo.sign_on").warning(message)
 
 
 def sign_on_info(settings: SignOnSettings) -> dict[str, str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
-from tondo.app.access.single_sign_on import SingleSignOn
+from tondo.app.access.single_sign_on import SingleSignOn, report_unlisted_groups
 from tondo.app.control.policies import projects_in
 from tondo.app.control.specs import ProjectSpec
 from tondo.app.platform.compose import Platform
@@ -65,7 +65,10 @@ class Callers:
                 "Set sign_on.name_claim to a claim with e-mail addresses or plain names.",
             )
         groups = tuple(person.groups)
-        return Delegate(person.name, self._roles(person.name, groups), groups=groups)
+        roles = self._roles(person.name, groups)
+        if person.has_unlisted_groups:
+            report_unlisted_groups(person.name, has_roles=bool(roles))
+        return Delegate(person.name, roles, groups=groups)
 
     def by_job(self, token: str) -> Identity:
         """The submitter of the job with this token, with the roles that they have now.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hmac
 import json
+import time
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +20,9 @@ from tests.installation import wait_until
 from tests.servers.identity_provider import CLIENT, IdentityProvider, identity_provider
 from tondo.app.access import json_requests
 from tondo.app.access.single_sign_on import Person, SingleSignOn, sign_on_info
+from tondo.app.api.callers import Callers
 from tondo.app.errors import NotFound, TondoError, Unavailable
+from tondo.app.platform.compose import open_platform
 from tondo.app.platform.settings import SignOnSettings, load_settings
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.testing import ManualClock
@@ -319,3 +322,24 @@ def test_the_doctor_asks_the_provider(
     ((state, hint),) = found()
     assert state == "broken"
     assert "sign_on.issuer" in hint
+
+
+@pytest.mark.usefixtures("tondo")
+@pytest.mark.parametrize("overage", [{"_claim_names": {"groups": "src1"}}, {"hasgroups": True}])
+def test_groups_left_out_of_a_token_are_reported(
+    provider: IdentityProvider,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    overage: dict[str, Any],
+) -> None:
+    """Entra omits them for users with too many. Roles that were given by name still work."""
+    operator, provider.now = f"{next(iter(overage))}@shop.test", time.time()
+    variables = {"ISSUER": provider.issuer, "CLIENT_ID": CLIENT, "OPERATORS": operator}
+    for name, value in variables.items():
+        monkeypatch.setenv(f"TONDO_SIGN_ON_{name}", value)
+    callers = Callers(open_platform())
+    assert not callers.by_sign_on(f"Bearer {provider.token()}").roles
+    with pytest.raises(Unauthorized, match="left the groups of ann"):
+        callers.by_sign_on(f"Bearer {provider.token(**overage)}")
+    assert callers.by_sign_on(f"Bearer {provider.token(email=operator, **overage)}").roles
+    assert f"left the groups of {operator}" in caplog.text
