@@ -283,3 +283,9 @@ def exported_by(script: str) -> dict[str, str]:
     done = subprocess.run(probe, capture_output=True, text=True, timeout=60, check=True)
     pairs = dict(entry.split("=", 1) for entry in done.stdout.split("\0") if "=" in entry)
     return {name: value for name, value in pairs.items() if name.startswith(("RAY_", "TONDO_"))}
+
+
+def test_kuberay_cannot_override_the_reconnect_timeout(objects: Objects) -> None:
+    """KubeRay adds 600 s to ``env`` unless the variable is there, and ``env`` beats ``envFrom``."""
+    timeout = {"name": "RAY_gcs_rpc_server_reconnect_timeout_s", "value": "3600"}
+    assert all(timeout in container["env"] for container in containers(objects))
