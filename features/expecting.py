@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from numbers import Real
 
@@ -10,7 +10,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.checks import check_kind, checked_duration, set_fields
+from tondo.features.checks import check_kind, checked_duration, set_fields, strings
 from tondo.features.dtypes import DType
 from tondo.features.errors import DefinitionError
 from tondo.features.frozen import ByValue, FrozenMap
@@ -28,6 +28,10 @@ class Expect(ByValue):
     positive": col("amount") > 0}``. A row for which one is false is set aside, with the reason. If
     ``keep``, it counts all the same. A null condition is not false.
 
+    ``unique`` names a column, or a combination of columns, whose values no two events may share. A
+    stored row wins over a new one; within a load, the first to become available wins. Rows with a
+    null in these columns never break the rule.
+
     There is an alert if more than the share ``most`` of the rows of a day is not as expected, if
     fewer or more rows than ``daily`` come in a day, or none for longer than ``fresh`` (µs).
     """
@@ -38,6 +42,7 @@ class Expect(ByValue):
     most: float = 0.0
     daily: tuple[int, int] | None = None
     fresh: int | None = None
+    unique: str | Sequence[str] | None = None
 
     def __post_init__(self) -> None:
         check_kind("expect=", "rows", self.rows, Mapping)
@@ -64,9 +69,22 @@ class Expect(ByValue):
                 f"expect=: {self.daily} is not a range", "Write daily=(1_000, 50_000)."
             )
         set_fields(self, rows=FrozenMap(self.rows))
+        if self.unique is not None:
+            names = strings(self.unique)
+            if not names or len(set(names)) != len(names):
+                raise DefinitionError(
+                    "expect=: unique= names no column, or one twice", "Name each column once."
+                )
+            set_fields(self, unique=names)
 
     def check(self, source: str, columns: Mapping[str, DType]) -> None:
         """Raises DefinitionError unless the rules are conditions over these columns."""
+        for name in self.unique or ():
+            if name in columns and (columns[name] == "float" or "<" in columns[name]):
+                raise DefinitionError(
+                    f"source {source!r}: unique= cannot compare {name!r} of type {columns[name]}",
+                    "Use int, str, bool or time columns.",
+                )
         for name, condition in self.rows.items():
             with located(f"source {source}: expect[{name!r}]"):
                 dtype = infer(Units(columns).convert(condition), columns)

@@ -33,7 +33,7 @@ from tondo.features.plan import OutputFeature, RequestPlan, ServicePlan, ViewPla
 
 _OPTIONAL = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}
-    | {"sheet", "units", "read_as", "optional"}
+    | {"sheet", "units", "read_as", "optional", "unique"}
 )
 """Fields that are only stored if set, so that older definitions keep their stored form."""
 _PLAIN_MAPS = ("defaults", "read_as")

@@ -246,6 +246,27 @@ class Source(ByValue):
             )
         if not isinstance(self.expect, Expect):
             set_fields(self, expect=Expect(self.expect))
+        if self.unique_columns:
+            self._check_unique()
+
+    def _check_unique(self) -> None:
+        """Refuses the sources for which uniqueness cannot be decided exactly."""
+        place = f"source {self.name!r}: unique= cannot be checked"
+        if self.stream is not None:
+            raise DefinitionError(
+                f"{place} in a stream, whose workers see neither other partitions nor loaded files",
+                f"Use event_id={self.unique_columns!r}, so that repeated events count once.",
+            )
+        if self.has_facts:
+            raise DefinitionError(
+                f"{place} without event_time=, because a repeated value may be an update",
+                "Leave out unique=. Loads already report several rows for one key of a view.",
+            )
+        if self.before_image is not None:
+            raise DefinitionError(
+                f"{place} with before_image=, because updates and deletes repeat earlier rows",
+                "Leave out unique=, and enforce it in the database that the changes come from.",
+            )
 
     def _set_joins(self) -> None:
         if not self.joins:
@@ -363,12 +384,18 @@ class Source(ByValue):
         parts = (self.sequence, *self.id_columns, self.bucket_by, self.before_image)
         if isinstance(self.expect, Expect):
             parts += tuple(name for rule in self.expect.rows.values() for name in rule.names())
+            parts += self.unique_columns
         return (self.event_time, self.available_at, *(part for part in parts if part is not None))
 
     @property
     def id_columns(self) -> tuple[str, ...]:
         """The columns of the event id; none if the source declares no id."""
         return () if self.event_id is None else strings(self.event_id)
+
+    @property
+    def unique_columns(self) -> tuple[str, ...]:
+        """The columns whose combination ``expect`` declares unique; none without that rule."""
+        return tuple(self.expect.unique or ()) if isinstance(self.expect, Expect) else ()
 
     @property
     def format(self) -> Format:

@@ -158,6 +158,8 @@ def _load_options(source: Source) -> dict[str, object]:
     options = {name: getattr(source, name) for name in _READING}
     expect = source.expect
     rules = {structure(r) for r in expect.rows.values()} if isinstance(expect, Expect) else set()
+    if source.unique_columns:
+        rules.add(frozenset(source.unique_columns))
     return options | {"expect": set() if source.keeps_unexpected else rules}
 
 

@@ -20,10 +20,10 @@ def load_lock(quota: StorageQuota) -> Iterator[None]:
 
 @contextmanager
 def id_lock(platform: Platform, source: Source) -> Iterator[None]:
-    """Waits for other loads into the table of a source with event ids, which may have the same."""
+    """Waits for other loads into the table if they may have the same ids or unique values."""
     with (
         _locked(platform, f"@{source.table}")
-        if source.event_id and not source.at
+        if (source.event_id or source.unique_columns) and not source.at
         else nullcontext()
     ):
         yield

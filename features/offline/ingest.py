@@ -21,7 +21,7 @@ from tondo.features.facts import ALWAYS, with_times
 from tondo.features.frozen import FrozenMap
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.events import LakeEvents
-from tondo.features.offline.known_rows import KnownRows, known_rows
+from tondo.features.offline.known_rows import Ints, KnownRows, known_rows
 from tondo.features.offline.lake import (
     MARK,
     REPEATED,
@@ -49,6 +49,7 @@ from tondo.features.offline.replacing import (
     utc_day_remarks,
     value_counts,
 )
+from tondo.features.offline.uniqueness import POSITION, duplicate_positions, rule_name
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_files, file_digest
@@ -139,6 +140,7 @@ def ingest(
     source = intake.source
     now = (clock or SystemClock()).now()
     screen = Screen(source, now + future_tolerance, future_tolerance, intake.is_first)
+    (screen.duplicates,) = find_duplicates(lake, screen, [whole_files(intake.todo)], again=again)
     with known_rows(lake, source, again) as known:
         new = _then_letters(lake, intake, screen, typed_pieces(intake, screen, progress, known))
         try:
@@ -339,7 +341,8 @@ class Screen:
     """Separates valid rows from dead letters, and counts both.
 
     ``latest`` is the latest ``available_at`` that is accepted, UTC µs: ``tolerance`` after now.
-    Facts have always held if they are the ``first`` rows of their table.
+    Facts have always held if they are the ``first`` rows of their table. ``duplicates`` are the
+    sorted positions, among all rows that it will get, of those that break the uniqueness rule.
     """
 
     source: Source
@@ -348,6 +351,8 @@ class Screen:
     first: bool = False
     counts: Counter[str] = field(default_factory=Counter)
     dead: list[pa.Table] = field(default_factory=list)
+    duplicates: Ints | None = None
+    _position: int = field(default=0, init=False)
 
     def accept(self, rows: pa.Table, file: str, known: KnownRows | None = None) -> pa.Table:
         """The valid rows that are not ``known``; invalid ones are kept as dead letters."""
@@ -400,10 +405,67 @@ class Screen:
         if self.source.expect is None:
             return chosen
         arrays = {name: rows.column(name).combine_chunks() for name in rows.column_names}
-        for row, reason in self.source.unexpected(arrays).items():
+        reasons = self._next_duplicates(rows.num_rows) | self.source.unexpected(arrays)
+        for row, reason in reasons.items():
             if not others[row]:
-                chosen.setdefault(reason, np.zeros(rows.num_rows, dtype=np.bool_))[row] = True
+                if reason not in chosen:
+                    chosen[reason] = np.zeros(rows.num_rows, dtype=np.bool_)
+                chosen[reason][row] = True
         return chosen
+
+    def _next_duplicates(self, count: int) -> dict[int, str]:
+        """Advances by ``count`` rows; returns the reason for each duplicate among them, by row."""
+        if self.duplicates is None:
+            return {}
+        start, self._position = self._position, self._position + count
+        low, high = np.searchsorted(self.duplicates, [start, self._position])
+        rows = (self.duplicates[low:high] - start).tolist()
+        return dict.fromkeys(rows, BROKEN + rule_name(self.source))
+
+
+Share = Sequence[tuple[TypedRows, Sequence[int] | None]]
+"""The part of a load that one screen gets: files, each with its row groups or None for all."""
+
+
+def whole_files(files: Iterable[TypedRows]) -> Share:
+    """The share with all rows of these files."""
+    return [(file, None) for file in files]
+
+
+def find_duplicates(
+    lake: Lake,
+    screen: Screen,
+    shares: Sequence[Share],
+    *,
+    again: bool = False,
+    span: Range | None = None,
+) -> Sequence[Ints | None]:
+    """``Screen.duplicates`` for each share of a load, which replaces ``span`` if there is one.
+
+    Reads nothing unless the source has a uniqueness rule. ``screen`` is not changed.
+    """
+    source = screen.source
+    if not source.unique_columns:
+        return [None] * len(shares)
+    starts = [0] * len(shares)
+
+    def read() -> Iterator[pa.Table]:
+        position = 0
+        for index, share in enumerate(shares):
+            starts[index] = position
+            for file, groups in share:
+                for rows in replace(file, remarks=Remarks()).tables(groups):
+                    positions = pa.array(np.arange(position, position + rows.num_rows))
+                    position += rows.num_rows
+                    trial = Screen(source, screen.latest, screen.tolerance)
+                    yield trial.accept(rows.append_column(POSITION, positions), "", stored_ids)
+
+    with known_rows(lake, source, again) as known:
+        stored_ids = known if source.event_id and span is None else None
+        folder = getattr(lake, "root", None)
+        duplicates = duplicate_positions(read, source, known, span or (0, 0), folder)
+    parts = np.split(duplicates, np.searchsorted(duplicates, starts[1:]))
+    return [part - start for part, start in zip(parts, starts, strict=False)]
 
 
 def conflict_reason(source: Source) -> str:
@@ -495,6 +557,7 @@ def replace_range(
     source = intake.source
     now = (clock or SystemClock()).now()
     screen = Screen(source, now + future_tolerance, future_tolerance, first=True)
+    (screen.duplicates,) = find_duplicates(lake, screen, [whole_files(intake.todo)], span=span)
     time, table, old = source.event_time, LakeEvents(lake, source.table), within(source, span)
     lacking = _lacking_columns(lake, intake)
     counted = [*dict.fromkeys([*lacking, *source.given_columns])]

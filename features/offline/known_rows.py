@@ -11,7 +11,7 @@ import secrets
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -93,12 +93,18 @@ class KnownRows:
 
     def ids_outside(self, first: int, end: int) -> Callable[[pa.Table], Mask]:
         """A test for rows whose id is stored with an event time outside ``[first, end)``."""
+        return self.values_outside(self._source.id_columns, first, end)
+
+    def values_outside(
+        self, columns: Sequence[str], first: int, end: int
+    ) -> Callable[[pa.Table], Mask]:
+        """Like ``ids_outside``, with other columns in place of the event id."""
 
         def outside(rows: pa.Table) -> pa.Table:
             times = micros(rows.column(self._source.event_time))
             return rows.filter(pa.array((times < first) | (times >= end)))
 
-        return _SeenIds(self._table, outside).has
+        return _SeenIds(replace(self._table, id_columns=columns), outside).has
 
     def _equal(self, seen: _SeenRows, rows: pa.Table) -> Mask:
         places = self._times.places(rows)
@@ -130,6 +136,7 @@ class _Table:
 
     lake: Lake
     source: Source
+    id_columns: Sequence[str]
     snapshot: int
     files: Sequence[EventFile]
     least: Ints
@@ -146,7 +153,7 @@ class _Table:
 
     def with_ids_of(self, rows: pa.Table) -> Ints:
         """The numbers of the files that may have the event id of one of the rows."""
-        if self.source.event_time in self.source.id_columns:
+        if self.source.event_time in self.id_columns:
             return self.at_times_of(rows)
         files = np.arange(len(self.least))
         for name, (least, most) in self._id_ranges.items():
@@ -170,7 +177,7 @@ class _Table:
         """The lower and upper bounds of each id column, by file."""
         lake: Any = self.lake
         ranges: dict[str, tuple[Any, Any]] = {}
-        for name in self.source.id_columns if self.files else ():
+        for name in self.id_columns if self.files else ():
             dtype = self.source.columns[name]
             if dtype != "bool":
                 read = lake.bounds if dtype == "str" else lake.ranges
@@ -211,7 +218,8 @@ def _table(lake: Lake, source: Source, snapshot: int) -> _Table:
             ranges.append(span)
     elif snapshot:
         ranges.append([-(1 << 63), (1 << 63) - 1])
-    return _Table(lake, source, snapshot, files, *np.array(ranges, np.int64).reshape(-1, 2).T)
+    least, most = np.array(ranges, np.int64).reshape(-1, 2).T
+    return _Table(lake, source, source.id_columns, snapshot, files, least, most)
 
 
 class _SeenRows:
@@ -259,7 +267,7 @@ class _SeenIds(_SeenRows):
     """The event ids of the stored rows that are not late and that a filter keeps."""
 
     def __init__(self, table: _Table, keep: Filter) -> None:
-        super().__init__(table, table.source.id_columns)
+        super().__init__(table, table.id_columns)
         self._keep = keep
         self._is_first_call = True
 

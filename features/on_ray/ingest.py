@@ -20,10 +20,11 @@ from tondo.features.offline.ingest import (
     Progress,
     Screen,
     dead_letter_table,
+    find_duplicates,
     nothing_to_do,
     open_intake,
 )
-from tondo.features.offline.known_rows import known_rows
+from tondo.features.offline.known_rows import Ints, known_rows
 from tondo.features.offline.lake import REPEATED
 from tondo.features.offline.lake_place import LakePlace
 from tondo.features.offline.open_schema import Needed
@@ -43,6 +44,7 @@ class Piece:
     file: DataFile
     format: Format
     row_groups: list[int] | None
+    duplicates: Ints | None = None
     rows_id: uuid.UUID = field(default_factory=uuid.uuid4)
     letters_id: uuid.UUID = field(default_factory=uuid.uuid4)
 
@@ -83,11 +85,17 @@ def ingest_on_ray(
         return nothing_to_do(lake, intake)
     latest = (clock or SystemClock()).now() + future_tolerance
     screen = Screen(source, latest, future_tolerance, intake.is_first)
-    pieces = []
-    for rows in intake.todo:
-        reader = rows.reader
-        for groups in reader.groups() if isinstance(reader, ParquetRows) else [None]:
-            pieces.append(Piece(rows.file, rows.format, groups))
+    parts_of_files = [
+        (rows, groups)
+        for rows in intake.todo
+        for groups in (rows.reader.groups() if isinstance(rows.reader, ParquetRows) else [None])
+    ]
+    # No task sees the rows of the others, so uniqueness is decided here.
+    duplicates = find_duplicates(lake, screen, [[part] for part in parts_of_files], again=again)
+    pieces = [
+        Piece(rows.file, rows.format, groups, positions)
+        for (rows, groups), positions in zip(parts_of_files, duplicates, strict=True)
+    ]
     stage = partial(stage_piece, lake.place, screen, again)
     letters = dead_letter_table(source).name
     with lake.writing(source.table), lake.writing(letters):
@@ -116,6 +124,7 @@ def stage_piece(place: LakePlace, unused: Screen, again: bool, piece: Piece) -> 
     The screen is copied, because a process may get several pieces with the same one.
     """
     lake, screen, source = IcebergLake(place), deepcopy(unused), unused.source
+    screen.duplicates = piece.duplicates
     file = TypedRows.of(piece.file, source.columns, piece.format)
     with known_rows(lake, source, again) as known:
         new = (screen.accept(t, file.file.name, known) for t in file.tables(piece.row_groups))

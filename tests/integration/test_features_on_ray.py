@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -15,6 +16,7 @@ import tondo.features.offline.spine as spine_module
 import tondo.features.offline.staged_join as staged_module
 from tondo.features import (
     Entity,
+    Expect,
     FeatureService,
     FeatureView,
     Library,
@@ -152,6 +154,19 @@ def test_ingest_on_ray_adds_what_ingest_adds(
     assert added.scan("lake.calls").sort_by(order) == lake.scan("lake.calls").sort_by(order)
     assert ingest_on_ray(tmp_path, CALLS, files, clock=CLOCK).nothing_to_do
     assert told[-1][1:] == (3, 3)
+
+
+@pytest.mark.thorough
+def test_uniqueness_on_ray_has_the_same_winners(lake: IcebergLake, tmp_path: Path) -> None:
+    """Rows with one key are in different tasks."""
+    source = replace(CALLS, expect=Expect(unique=("carrier", "stop")))
+    files = sorted(lake.root.parent.glob("*.parquet"))
+    local = ingest(IcebergLake(tmp_path / "local"), source, files, clock=CLOCK)
+    report = ingest_on_ray(tmp_path / "ray", source, files[::-1], clock=CLOCK)
+    assert report.broken_rules == local.broken_rules != {}
+    order = [(name, "ascending") for name in ("call", "called_at", "reported_at")]
+    one, other = (IcebergLake(tmp_path / name).scan("lake.calls") for name in ("local", "ray"))
+    assert one.sort_by(order) == other.sort_by(order)
 
 
 @pytest.mark.thorough

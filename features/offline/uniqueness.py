@@ -1,0 +1,99 @@
+"""Finds the rows of a load that break ``Expect(unique=…)``, before any of them is written.
+
+The winner is the same as among rows with one event id: the stored row, else the first to become
+available, the earliest, the smallest. It depends neither on the order of the rows nor on how they
+are split. Only rows that share their key with another new row are held in memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.features.algebra.view import in_time, typed_columns
+from tondo.features.offline.known_rows import (
+    Ints,
+    KnownRows,
+    Numbers,
+    NumberSet,
+    complete,
+    row_digests,
+)
+from tondo.features.sources import Source
+
+POSITION = "__position"
+"""The column with the number of each row in its load."""
+
+
+def rule_name(source: Source) -> str:
+    """The name of the rule in reports and dead letters."""
+    names = ", ".join(source.unique_columns)
+    return f"({names}) is unique" if len(source.unique_columns) > 1 else f"{names} is unique"
+
+
+def duplicate_positions(
+    read: Callable[[], Iterable[pa.Table]],
+    source: Source,
+    known: KnownRows,
+    replaced: tuple[int, int],
+    folder: Path | None,
+) -> Ints:
+    """The sorted positions of the rows whose key belongs to another event.
+
+    ``read`` yields the rows that would otherwise be stored, with POSITION; it is called at most
+    twice. Stored rows with event times in ``replaced`` are ignored. ``folder`` is for spill files.
+    """
+    key = source.unique_columns
+    has_key = known.values_outside(key, *replaced)
+    has_event = known.values_outside([*dict.fromkeys((*key, *source.id_columns))], *replaced)
+    seen, contested, is_contested = NumberSet(folder), NumberSet(folder), False
+    positions = [np.zeros(0, np.int64)]
+    for rows in _candidates(read(), source):
+        is_stored = has_key(rows)
+        is_duplicate = is_stored & ~has_event(rows) if source.event_id else is_stored
+        positions.append(rows[POSITION].to_numpy()[is_duplicate])
+        hashes, counts = np.unique(_hashes(rows, source)[~is_stored], return_counts=True)
+        repeated = hashes[(counts > 1) | seen.has(hashes)]
+        is_contested |= bool(len(repeated))
+        contested.add(repeated)
+        seen.add(hashes)
+    if is_contested:
+        columns = sorted(name for name, dtype in source.columns.items() if "<" not in dtype)
+        rivals = pa.concat_tables(
+            rows.select([*columns, POSITION]).filter(contested.has(_hashes(rows, source)))
+            for rows in _candidates(read(), source)
+        )
+        positions.append(_losers(rivals, source))
+    return np.unique(np.concatenate(positions))
+
+
+def _candidates(pieces: Iterable[pa.Table], source: Source) -> Iterator[pa.Table]:
+    """The rows that claim a key. Late ones do not, because no feature counts them."""
+    for piece in pieces:
+        rows = in_time(piece, source)
+        if rows.num_rows and (has_key := complete(rows, source.unique_columns)).any():
+            yield rows.filter(has_key)
+
+
+def _hashes(rows: pa.Table, source: Source) -> Numbers:
+    """64 bits of each key. A collision only makes ``_losers`` look at more rows."""
+    key = typed_columns(rows, source, source.unique_columns)
+    return np.asarray(row_digests([*key.values()])[0])
+
+
+def _losers(rivals: pa.Table, source: Source) -> Ints:
+    """The positions of the rows that are not the first event with their key."""
+    key = source.unique_columns
+    order = dict.fromkeys([*key, source.available_at, source.event_time, *rivals.column_names])
+    # Reversing puts null and NaN first; the option for that differs between versions of Arrow.
+    rows = rivals.sort_by([(name, "descending") for name in order])[::-1]
+    keys = row_digests([*typed_columns(rows, source, key).values()])
+    wins = np.concatenate([[True], (keys[:, 1:] != keys[:, :-1]).any(axis=0)])
+    if source.event_id:  # rows with the winner's id are the same event
+        winners = np.flatnonzero(wins)[np.cumsum(wins) - 1]
+        ids = row_digests([*typed_columns(rows, source, source.id_columns).values()])
+        wins |= (ids == ids[:, winners]).all(axis=0) & complete(rows, source.id_columns)
+    return np.asarray(rows[POSITION].to_numpy()[~wins])
