@@ -34,6 +34,7 @@ class Message(NamedTuple):
     is_appended: bool
     key: bytes
     value: bytes | None
+    headers: Sequence[tuple[str, bytes | None]] = ()
 
 
 class Conversion:
