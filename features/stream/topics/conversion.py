@@ -19,7 +19,6 @@ from tondo.features.stream.topics.changes import rows_of
 from tondo.features.stream.topics.decoding import Decode
 
 _ABOUT = "kafka"
-_MOST_REFUSED = 100
 
 
 class Message(NamedTuple):
@@ -49,7 +48,6 @@ class Conversion:
         self._decode = decode
         self._fields = source.given_columns
         self._wants_about = any(name.startswith(f"{_ABOUT}.") for name in self._fields)
-        self._refused = 0
 
     def knows_when(self, message: Message) -> bool:
         """Whether it is known when a message from before became known.
@@ -65,7 +63,7 @@ class Conversion:
         """
         some = [self._rows_of(message) for message in messages]
         rows = iter(self._typed([row for each in some for row in each]))
-        return [[next(rows) for _ in each] for each in some]
+        return [self._checked([next(rows) for _ in each]) for each in some]
 
     def _rows_of(self, message: Message) -> list[dict[str, Any]]:
         if message.value is None:
@@ -92,32 +90,30 @@ class Conversion:
             return []
         try:
             if not any(PROBLEM in row for row in rows):
-                converted = as_rows(self._table(rows))
-                self._refused = 0
+                converted = as_rows(self._table(rows, self._fields))
                 return converted
         except BadInput:
             pass
         return [self._one(row) for row in rows]
 
     def _one(self, row: Mapping[str, Any]) -> dict[str, Any]:
-        try:
-            if PROBLEM in row:
-                raise BadInput(row[PROBLEM])
-            (converted,) = as_rows(self._table([row]))
-        except BadInput as error:
-            self._refused += 1
-            if self._refused > _MOST_REFUSED:
-                raise BadInput(
-                    f"{_MOST_REFUSED} messages in a row do not fit {self._source.name}: "
-                    f"{error.what}",
-                    "Change the schema of the source; the messages are then read again.",
-                ) from None
-            return {PROBLEM: shortened(error.what)}
-        self._refused = 0
+        if PROBLEM in row:
+            return dict(row)
+        converted: dict[str, Any] = {}
+        for name, dtype in self._fields.items():
+            try:
+                converted |= as_rows(self._table([row], {name: dtype}))[0]
+            except BadInput as error:
+                converted.setdefault(PROBLEM, f"{shortened(error.what)}. {error.hint}")
         return converted
 
-    def _table(self, rows: Sequence[Mapping[str, Any]]) -> pa.Table:
-        fields = self._fields
+    def _checked(self, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        for row in rows:
+            if PROBLEM in row or row[self._source.event_time] is None:
+                return [{PROBLEM: f"no {self._source.event_time}", **row}]
+        return rows
+
+    def _table(self, rows: Sequence[Mapping[str, Any]], fields: Mapping[str, str]) -> pa.Table:
         piece = Piece({name: values_of(rows, name) for name in fields}, len(rows))
         names = {name: name for name in fields}
         return typed(self._source.name, piece, fields, self._source.format, names, Remarks())
