@@ -57,9 +57,6 @@ class Messages(Reader):
     def describe(self) -> tuple[str, int]:
         return "payments", 1
 
-    def ends(self, partition: int) -> tuple[int, int]:
-        return 0, self._offset + len(self.rest)
-
     def go_to(self, positions: Mapping[int, int]) -> None:
         """There is only one place to read."""
 

@@ -34,7 +34,6 @@ class Message(NamedTuple):
     is_appended: bool
     key: bytes
     value: bytes | None
-    headers: Sequence[tuple[str, bytes | None]] = ()
 
 
 class Conversion:
