@@ -55,7 +55,8 @@ _CLOCK_CHANGES = tuple(
     (re.compile(form), plain)
     for form, plain in (
         (r"^(?:[ ,]+(?:at |um |- )?|[:t])| uhr$| \([^()]*\)$", " "),
-        (r"^ (\d\d?)\.(\d\d)\.(\d\d)\b", r" \1:\2:\3"),  # as Oracle writes it
+        # Oracle's form. Without a fraction, AM or PM, it could be the second date of a range.
+        (r"^ (\d\d?)\.(\d\d)\.(\d\d)(?=[.,]\d| [ap]m)", r" \1:\2:\3"),
         (r"([ap])\. ?m\.", r"\1m"),
         (r"^ (\d{1,2}) ?([ap]m)", r" \1:00 \2"),
         (r"(?:gmt|utc)(?=[+-]\d\d)", ""),

@@ -208,3 +208,19 @@ def test_times_as_oracle_and_japanese_programs_write_them(tmp_path, form):
     (table,) = read_tables([tmp_path], Format())
     expected = orders.ordered_at.dt.tz_localize("UTC").to_list()
     assert table.columns["ordered_at"].values.to_pylist() == expected
+
+
+def test_the_end_of_a_date_range_is_not_a_time_of_day(tmp_path):
+    """03.02.25 has the same form as a time with dots."""
+    ranges = [f"{day}.01.25 - 03.02.25" for day in range(13, 29)]
+    pd.DataFrame({"stay": ranges, "guests": 2}).to_csv(tmp_path / "stays.csv", index=False)
+    (table,) = read_tables([tmp_path], Format(dates="day-first"))
+    assert table.columns["stay"].values.to_pylist() == ranges
+
+
+def test_amounts_with_many_zeros_are_not_times_with_gaps(tmp_path):
+    """The other values are in the range of a spreadsheet's dates."""
+    salaries = [0, 0, 0, *range(38_000, 50_000, 1_000)]
+    pd.DataFrame({"salary": salaries}).to_csv(tmp_path / "people.csv", index=False)
+    (table,) = read_tables([tmp_path], Format())
+    assert (table.columns["salary"].values.to_pylist(), table.unread_times) == (salaries, [])

@@ -252,7 +252,8 @@ def _times_with_gaps(
     others = numbers.filter(pc.invert(is_odd))
     times = numbers_as_times(raw.name, column, others, is_required=is_required)
     if times is None or times.dtype is None:
-        return times
+        # Amounts are often 0, so a mere resemblance to times only counts if gaps are rare.
+        return times if is_odd.true_count <= RARE * len(numbers) else None
     if raw.typed:  # a source's read_as= only applies to text
         raise BadInput(
             f"{raw.files[0].name}: {raw.name} has times such as {others.drop_null()[0]}, but also "
