@@ -251,20 +251,20 @@ class Source(ByValue):
 
     def _check_unique(self) -> None:
         """Refuses the sources for which uniqueness cannot be decided exactly."""
-        place = f"source {self.name!r}: unique= cannot be checked"
+        refusal = f"source {self.name!r}: unique= cannot be checked"
         if self.stream is not None:
             raise DefinitionError(
-                f"{place} in a stream, whose workers see neither other partitions nor loaded files",
+                f"{refusal} in a stream, whose workers see no other partitions or loaded files",
                 f"Use event_id={self.unique_columns!r}, so that repeated events count once.",
             )
         if self.has_facts:
             raise DefinitionError(
-                f"{place} without event_time=, because a repeated value may be an update",
+                f"{refusal} without event_time=, because a repeated value may be an update",
                 "Leave out unique=. Loads already report several rows for one key of a view.",
             )
         if self.before_image is not None:
             raise DefinitionError(
-                f"{place} with before_image=, because updates and deletes repeat earlier rows",
+                f"{refusal} with before_image=, because updates and deletes repeat earlier rows",
                 "Leave out unique=, and enforce it in the database that the changes come from.",
             )
 

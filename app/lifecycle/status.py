@@ -169,10 +169,10 @@ def _answer(ask: Callable[[], T], otherwise: T) -> T:
 
 
 def _actor_states(cluster: Cluster) -> dict[str, str]:
-    from ray.util.state import list_actors
+    from tondo.features.ray_internals import list_actors
 
     # Without an address Ray queries the cluster that was started last on this machine.
-    actors = list_actors(cluster.dashboard, limit=1_000, raise_on_missing_output=False)
+    actors = list_actors(cluster.dashboard, limit=1_000)
     ours = [a for a in actors if a.name and a.ray_namespace == NAMESPACE]
     # Of two actors with one name the live one counts.
     return {a.name: a.state for a in sorted(ours, key=lambda a: a.state != "DEAD")}

@@ -11,10 +11,10 @@ import pytest
 
 from tests.loopback import answering
 from tondo.app.errors import Unavailable
+from tondo.app.lifecycle.status import _actor_states
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.job_outcomes import Outcome, outcome
 from tondo.app.platform.jobs import failure, follow, forget, open_jobs, stop, stop_chores, submit
-from tondo.features.ray_internals import list_actors
 
 
 def test_who_leaves_a_cluster_leaves_no_chore() -> None:
@@ -142,4 +142,4 @@ def test_rays_variables_do_not_redirect_requests(
         monkeypatch.setenv(variable, other.dashboard)
         cluster = Cluster("x", "127.0.0.1:1", url, "/home", {})
         assert submit(cluster, "train-m", ["train", "m"], {}) == "train-m"
-        assert list_actors(url, limit=10) == []
+        assert _actor_states(cluster) == {}
