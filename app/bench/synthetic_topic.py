@@ -6,13 +6,14 @@ from collections.abc import Callable, Mapping, Sequence
 from importlib.util import find_spec
 from io import BytesIO
 from typing import Any
+from uuid import UUID
 
 import orjson
 
 from tondo.app.bench.synthetic_payments import Rows
 from tondo.features.stream.topics.conversion import Message
-from tondo.features.stream.topics.decoding import Registry
 from tondo.features.stream.topics.feed import Reader
+from tondo.features.stream.topics.registry import Registry, Schema
 
 Encode = Callable[[dict[str, Any]], bytes]
 _MICROS = {"type": "long", "logicalType": "timestamp-micros"}
@@ -43,8 +44,8 @@ class PaymentsRegistry(Registry):
     def __init__(self) -> None:
         super().__init__("", None, 0)
 
-    def _asked(self, path: str) -> Mapping[str, Any]:
-        return {"schema": orjson.dumps(_SCHEMA)}
+    def schema(self, schema_id: int | UUID) -> Schema:
+        return Schema("AVRO", orjson.dumps(_SCHEMA).decode(), {})
 
 
 class Messages(Reader):
@@ -56,6 +57,9 @@ class Messages(Reader):
 
     def describe(self) -> tuple[str, int]:
         return "payments", 1
+
+    def ends(self, partition: int) -> tuple[int, int]:
+        return 0, self._offset + len(self.rest)
 
     def go_to(self, positions: Mapping[int, int]) -> None:
         """There is only one place to read."""

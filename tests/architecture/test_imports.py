@@ -47,7 +47,7 @@ ONLY_HERE_MAY = {
     "features/online/redis": {"redis"},
     "features/stream/checkpoint": {"lmdb"},
     "features/stream/kafka/": {"confluent_kafka"},
-    "features/stream/topics/": {"confluent_kafka", "fastavro", "google", "httpx"},
+    "features/stream/topics/": {"confluent_kafka", "fastavro", "google"},
     "features/stream/redis/": {"redis"},
     "features/redis_server": {"redis"},
     "training/on_ray": {"ray", "xgboost"},

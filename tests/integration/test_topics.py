@@ -11,7 +11,6 @@ from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
-import psycopg
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -22,10 +21,8 @@ from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from tests.installation import assert_eventually, wait_until
-from tests.servers.debezium import debezium
+from tests.installation import assert_eventually
 from tests.servers.kafka import KafkaServer, kafka_server
-from tests.servers.postgres import PostgresServer
 from tests.servers.schema_registry import SchemaRegistry, schema_registry
 from tondo.features import Source
 from tondo.features.clock import SystemClock
@@ -216,40 +213,3 @@ def test_each_message_counts_once_whatever_dies(tmp_path: Path) -> None:
         registry.start()
         assert copied(200) == [*range(200)]
     registry.kill()
-
-
-@pytest.mark.thorough
-def test_changes_of_a_database_give_its_sums(
-    kafka: KafkaServer, postgres: PostgresServer, tmp_path: Path
-) -> None:
-    """Debezium's snapshot, inserts, updates and deletes: what is left equals the table."""
-    url = postgres.database("shop")
-    source = source_of(
-        kafka, "shop.public.orders", before_image="was", schema=SCHEMA | {"was": bool, "op": str}
-    )
-    with psycopg.connect(url, autocommit=True) as database:
-        database.execute(
-            "CREATE TABLE orders "
-            "(order_id int PRIMARY KEY, customer text, amount numeric, at timestamptz)"
-        )
-        database.execute("ALTER TABLE orders REPLICA IDENTITY FULL")
-        insert = (
-            "INSERT INTO orders SELECT n, 'c' || n % 3, n * 1.5, now() FROM generate_series({}) n"
-        )
-        database.execute(insert.format("1, 50"))
-        with debezium(tmp_path, kafka.servers, postgres.port, "shop", "shop"):
-            database.execute(insert.format("51, 60"))
-            database.execute("UPDATE orders SET amount = amount + 1 WHERE order_id % 2 = 0")
-            database.execute("DELETE FROM orders WHERE order_id % 5 = 0")
-            admin = AdminClient({"bootstrap.servers": kafka.servers})
-            wait_until(lambda: "shop.public.orders" in admin.list_topics().topics, 60, "it begins")
-            with copying(kafka, source, tmp_path / "log") as rows:
-                assert_eventually(
-                    lambda: sum(row["op"] == "d" for row in rows()) == 12, 60, "all are there"
-                )
-                found = rows()
-        expected = dict(database.execute("SELECT customer, sum(amount) FROM orders GROUP BY 1"))
-    sums = dict.fromkeys(expected, 0.0)
-    for row in found:
-        sums[row["customer"]] += -row["amount"] if row["was"] else row["amount"]
-    assert sums == {customer: float(total) for customer, total in expected.items()}

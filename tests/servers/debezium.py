@@ -27,6 +27,7 @@ _ARTIFACTS = (
 def debezium(folder: Path, servers: str, port: int, database: str, prefix: str) -> Iterator[None]:
     """Copies the tables of a database, and their changes, to topics named prefix.schema.table.
 
+    All settings that affect messages have their defaults.
     Skips, or fails in CI, without Java and Maven.
     """
     converter = "org.apache.kafka.connect.json.JsonConverter"
@@ -34,7 +35,6 @@ def debezium(folder: Path, servers: str, port: int, database: str, prefix: str) 
         "bootstrap.servers": servers,
         "key.converter": converter,
         "value.converter": converter,
-        "value.converter.schemas.enable": "false",
         "offset.storage.file.filename": str(folder / "offsets"),
         "offset.flush.interval.ms": "500",
         "listeners": f"http://127.0.0.1:{free_port()}",
@@ -49,7 +49,6 @@ def debezium(folder: Path, servers: str, port: int, database: str, prefix: str) 
         "database.dbname": database,
         "topic.prefix": prefix,
         "slot.name": prefix,
-        "decimal.handling.mode": "double",
         "topic.creation.default.partitions": "1",
         "topic.creation.default.replication.factor": "1",
     })  # fmt: skip

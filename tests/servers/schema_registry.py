@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
+from urllib.parse import unquote
+from uuid import UUID
 
 from tests.ports import free_port
 
@@ -16,6 +18,8 @@ _KNOWN = ("schema", "schemaType", "references")
 
 class _Registry(ThreadingHTTPServer):
     """Schemas by id from 1 on, and the ids of each subject's versions."""
+
+    failure = 0
 
     def __init__(
         self, port: int, schemas: list[dict[str, Any]], subjects: dict[str, list[int]]
@@ -37,7 +41,7 @@ class _Handler(BaseHTTPRequestHandler):
         size = int(self.headers["Content-Length"])
         given = json.loads(self.rfile.read(size))
         number = self.server.id_of({name: given[name] for name in _KNOWN if given.get(name)})
-        subject = self.path.split("/")[2].partition("?")[0]
+        subject = unquote(self.path.split("/")[2].partition("?")[0])
         versions = self.server.subjects.setdefault(subject, [])
         if number not in versions:
             versions.append(number)
@@ -45,24 +49,39 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         parts = self.path.partition("?")[0].strip("/").split("/")
-        if parts[0] == "schemas":
-            self._answer(int(parts[2]))
-        elif versions := self.server.subjects.get(parts[1]):
-            self._answer(versions[int(parts[3]) - 1], parts[1])
-        else:
-            self._send(404, {"error_code": 40401, "message": "not found"})
+        match [unquote(part) for part in parts]:
+            case _ if status := self.server.failure:
+                self._send(status, {"error_code": status, "message": "failed"})
+            case ["schemas", "types"]:
+                self._send(200, ["JSON", "PROTOBUF", "AVRO"])
+            case ["schemas", "ids", number]:
+                self._answer(int(number))
+            case ["schemas", "guids", guid]:
+                self._answer(UUID(guid).int)
+            case ["subjects", subject, "versions", version] if subject in self.server.subjects:
+                self._answer(self.server.subjects[subject][int(version) - 1], subject)
+            case ["subjects", _, "versions", _]:
+                self._send(404, {"error_code": 40401, "message": "no such subject"})
+            case _:
+                self._send(404, {"error_code": 404, "message": "no such route"})
 
     def log_message(self, *_: Any) -> None:
         """Says nothing."""
 
     def _answer(self, number: int, subject: str = "") -> None:
-        about: dict[str, Any] = {"id": number, **self.server.schemas[number - 1]}
+        if not 0 < number <= len(self.server.schemas):
+            self._send(404, {"error_code": 40403, "message": "no such schema"})
+            return
+        about = {"id": number, "guid": str(UUID(int=number)), **self.server.schemas[number - 1]}
+        wants_source = self.command == "GET" and "format=serialized" not in self.path
+        if wants_source and about.get("schemaType") == "PROTOBUF":
+            about["schema"] = 'syntax = "proto3";'  # the real one returns the .proto file
         if subject:
             version = self.server.subjects[subject].index(number) + 1
             about |= {"subject": subject, "version": version}
         self._send(200, about)
 
-    def _send(self, status: int, about: dict[str, Any]) -> None:
+    def _send(self, status: int, about: Any) -> None:
         body = json.dumps(about).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
@@ -85,7 +104,11 @@ class SchemaRegistry:
     def start(self) -> None:
         """Starts it, with the schemas that it had."""
         self._server = _Registry(self._port, self._schemas, self._subjects)
-        threading.Thread(target=self._server.serve_forever, daemon=True).start()
+        threading.Thread(target=self._server.serve_forever, args=(0.02,), daemon=True).start()
+
+    def fail_with(self, status: int) -> None:
+        """Answers every lookup with an HTTP status; 0 ends that."""
+        self._server.failure = status
 
     def kill(self) -> None:
         """Refuses connections from now on."""

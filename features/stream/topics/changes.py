@@ -1,48 +1,139 @@
-"""The rows of a message: one as a rule, and one or two for a change of a database.
-
-Changes have the form of Debezium: an envelope with the row before and after.
-"""
+"""Turns Debezium's change events into rows: the row before the change, and the row after it."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import re
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
-from tondo.features.errors import BadInput
 from tondo.features.reading.json_text import parse_json
+from tondo.features.sources import Source
+from tondo.features.stream.topics.logical import Composite, Micros, Millis, Nanos, Refused
 
-_FORM = frozenset({"before", "after", "op"})
-_ABOUT = ("source", "op", "ts_ms", "transaction")
-
-
-def rows_of(value: Any, before_image: str | None) -> list[dict[str, Any]]:
-    """The rows of a message's value; none for one that only marks a deletion.
-
-    ``before_image`` names the column that is true for rows that take an earlier one back. Without
-    it, the new state of a row is an event, and deletions are left out. Raises BadInput for a value
-    that is no row.
-    """
-    if isinstance(value, dict) and value.keys() == {"schema", "payload"}:
-        value = value["payload"]
-    if value is None:
-        return []
-    if not isinstance(value, dict):
-        raise BadInput(f"it is a {type(value).__name__}, not an object")
-    return _changed(value, before_image) if value.keys() >= _FORM else [value]
+Row = dict[str, Any]
+FULL_IDENTITY = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
+_ENVELOPE = frozenset({"before", "after", "op"})
+_TIMES = {"ts_ms": Millis, "ts_us": Micros, "ts_ns": Nanos}
+_METADATA = ("source", "op", "transaction", *_TIMES)
+_BEFORE_HINTS = {
+    "mongodb": "Set capture.mode=change_streams_update_full_with_pre_image, and enable "
+    "changeStreamPreAndPostImages for the collection.",
+    "mysql": "Set binlog_row_image=FULL.",
+    "mariadb": "Set binlog_row_image=FULL.",
+}
+_ZERO = re.compile(r"(1970-01-01T?)?[0:.-]*Z?|AA==|\{\}")
+"""Zero as the text of a time, number, UUID or JSON document."""
 
 
-def _changed(change: Mapping[str, Any], before_image: str | None) -> list[dict[str, Any]]:
-    about = {name: change[name] for name in _ABOUT if name in change}
-    before, after = (
-        parse_json(row.encode()) if isinstance(row, str) else row  # as from MongoDB
-        for row in (change["before"], change["after"])
+def is_change(value: Row) -> bool:
+    """Whether a message is a change event. Some converters leave out a row that is null."""
+    if value.keys() >= _ENVELOPE:
+        return True
+    images = [value[name] for name in ("before", "after") if name in value]
+    return value.get("op") in ("c", "r", "u", "d", "t") and any(
+        isinstance(image, dict) or connector_of(value) for image in images
     )
-    if before_image is None:
-        return [] if after is None else [about | after]
-    if change["op"] in ("u", "d") and before is None:
-        raise BadInput(
-            "the change does not have the row before it",
-            "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL.",
-        )
-    rows = [] if before is None else [about | before | {before_image: True}]
-    return [*rows, *([] if after is None else [about | after | {before_image: False}])]
+
+
+def connector_of(change: Row) -> str:
+    """The kind of database, such as "postgresql"; empty if the event does not say."""
+    source = change.get("source")
+    return str(source.get("connector") or "") if isinstance(source, dict) else ""
+
+
+class Changes:
+    """Unpacks the change events of a source.
+
+    With ``before_image``, the old row is an event that cancels an earlier one. Without it, only new
+    rows are events, and deletes are left out.
+    """
+
+    def __init__(self, source: Source) -> None:
+        self._flag, self._event_time = source.before_image, source.event_time
+        self._columns = {name.partition(".")[0] for name in source.given_columns}
+        self._metadata = [name for name in _METADATA if name in self._columns]
+
+    def rows(
+        self, change: Row, defaults: Mapping[str, Any], keys: Callable[[], Collection[str]]
+    ) -> tuple[list[Row], Refused | None]:
+        """The rows of a change, and the reason if it cannot be applied.
+
+        ``defaults`` has the table's default values, and ``keys`` returns its primary key.
+        """
+        before, after = _image(change.get("before")), _image(change.get("after"))
+        metadata = _with_units({name: change[name] for name in self._metadata if name in change})
+        problem = self._missing_row(change, before, after)
+        if self._flag and before and self._is_only_key(change, before, defaults, keys):
+            problem = Refused("the old row seems to have only its key", FULL_IDENTITY)
+        if problem:
+            return [metadata | (row or {}) for row in (before, after)], problem
+        if self._flag is None:
+            return ([] if after is None else [metadata | after]), None
+        images = ((before, True), (after, False))
+        return [
+            {**metadata, **row, self._flag: old} for row, old in images if row is not None
+        ], None
+
+    def _missing_row(self, change: Row, before: Row | None, after: Row | None) -> Refused | None:
+        operation = change["op"]
+        if operation == "t":
+            hint = "Its rows still count. Use DELETE instead of TRUNCATE, or reload the source."
+            return Refused("the table was truncated", hint)
+        if self._flag and before is None and operation in ("u", "d"):
+            hint = _BEFORE_HINTS.get(connector_of(change), FULL_IDENTITY)
+            return Refused("the change does not have the old row", hint)
+        if after is None and operation != "d" and (before is None or operation in ("c", "r", "u")):
+            hint = "For MongoDB, set capture.mode=change_streams_update_full."
+            return Refused("the change does not have the new row", hint)
+        return None
+
+    def _is_only_key(
+        self,
+        change: Row,
+        before: Row,
+        defaults: Mapping[str, Any],
+        keys: Callable[[], Collection[str]],
+    ) -> bool:
+        """Whether Debezium made up the other columns of a deleted row, from nulls and defaults.
+
+        The event does not say so, and a real row that has nothing else looks the same.
+        """
+        if change["op"] != "d" or connector_of(change) not in ("postgresql", ""):
+            return False
+        blank = {name for name, value in before.items() if _is_zero(value)}
+        if self._event_time in blank:
+            return True
+        blank |= {name for name, value in before.items() if value == defaults.get(name)}
+        if blank.isdisjoint(self._columns):
+            return False
+        filled = before.keys() - blank
+        if not (key := set(keys())):
+            return len(filled) <= 1
+        return filled <= key and not self._columns.isdisjoint(blank - key)
+
+
+def _image(row: Any) -> Row | None:
+    if isinstance(row, str):  # MongoDB's documents are text, which is empty for null in Protobuf
+        row = parse_json(row.encode()) if row else None
+    if row is None or isinstance(row, dict):
+        return row
+    raise ValueError(f"the changed row is a {type(row).__name__}, not an object")
+
+
+def _with_units(metadata: Row) -> Row:
+    for name, label in _TIMES.items():
+        if isinstance(metadata.get(name), int):
+            metadata[name] = label(metadata[name])
+    if isinstance(metadata.get("source"), dict):
+        _with_units(metadata["source"])
+    return metadata
+
+
+def _is_zero(value: Any) -> bool:
+    if isinstance(value, Composite):
+        return _is_zero(value.value)
+    if isinstance(value, dict):
+        return all(map(_is_zero, value.values()))
+    if isinstance(value, str):
+        return _ZERO.fullmatch(value) is not None
+    return not any(value) if isinstance(value, bytes) else isinstance(value, Refused) or not value

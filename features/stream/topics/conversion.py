@@ -1,29 +1,27 @@
-"""Makes events of messages: rows in the source's types, or the reason why there is none."""
+"""Turns messages into rows in the source's types, or into the reason why they do not fit."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Sequence
+from functools import partial
+from itertools import repeat
 from typing import Any, NamedTuple
 
-import pyarrow as pa
-
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.reading.column import Remarks
-from tondo.features.reading.json_rows import values_of
-from tondo.features.reading.piece import Piece
-from tondo.features.reading.table import typed
 from tondo.features.sources import APPENDED, Source
-from tondo.features.stream.rows import as_rows
 from tondo.features.stream.screen import PROBLEM, shortened
-from tondo.features.stream.topics.changes import rows_of
-from tondo.features.stream.topics.decoding import Decode
+from tondo.features.stream.topics.casting import by_group
+from tondo.features.stream.topics.changes import Changes, Row, connector_of, is_change
+from tondo.features.stream.topics.columns import ColumnReader
+from tondo.features.stream.topics.decoding import Decode, Headers
+from tondo.features.stream.topics.logical import Encoding, Micros, Refused
 
-_ABOUT = "kafka"
-_MOST_REFUSED = 100
+_METADATA = "kafka"
+_NO_TIME_HINT = "Check that event_time= names a field that every message has."
 
 
 class Message(NamedTuple):
-    """A message with its place in the topic, and its time in µs.
+    """A message with its position in the topic, and its time in µs.
 
     ``is_appended`` says whether that is the broker's time of the append or the producer's own.
     """
@@ -34,89 +32,123 @@ class Message(NamedTuple):
     is_appended: bool
     key: bytes
     value: bytes | None
+    headers: Headers = ()
 
 
 class Conversion:
-    """Converts the messages of one source.
-
-    A message that does not fit becomes an event with the reason, which is a dead letter. After many
-    of them in a row it stops: then the source is wrong, not a message.
-    """
+    """Converts the messages of one source. No message affects the result of another."""
 
     def __init__(self, source: Source, decode: Decode) -> None:
         self._source = source
         self._decode = decode
+        self._changes = Changes(source)
         self._fields = source.given_columns
-        self._wants_about = any(name.startswith(f"{_ABOUT}.") for name in self._fields)
-        self._refused = 0
+        self._reads_metadata = any(name.startswith(f"{_METADATA}.") for name in self._fields)
+        self._readers: dict[Encoding | None, list[ColumnReader]] = {}
 
     def knows_when(self, message: Message) -> bool:
-        """Whether it is known when a message from before became known.
+        """Whether it is known when an old message became available.
 
-        It is the time at which the broker appended it, or what the source declares.
+        That is the time at which the broker appended it, or what the source declares.
         """
         return message.is_appended or self._source.available_at != APPENDED
 
-    def __call__(self, messages: Sequence[Message]) -> list[list[dict[str, Any]]]:
-        """The rows of each message, in the source's types.
+    def __call__(self, messages: Sequence[Message]) -> list[list[Row]]:
+        """The rows of each message, in the source's types; none for a tombstone.
 
-        Raises BadInput if a hundred messages in a row did not fit, Unavailable without the schema.
+        A message that does not fit has exactly one row, with the reason in ``PROBLEM`` and the
+        values that could be read. Raises Unavailable if the schema registry cannot be used.
         """
-        some = [self._rows_of(message) for message in messages]
-        rows = iter(self._typed([row for each in some for row in each]))
-        return [[next(rows) for _ in each] for each in some]
+        self._decode.forget_failures()
+        rows, tables, ends = list[Row](), list[Encoding | None](), list[int]()
+        problems: dict[int, Refused] = {}
+        for message in messages:
+            images, table, problem = self._unpack(message)
+            if problem:
+                problems[len(rows)] = problem
+            for row in images:
+                rows.append({_METADATA: _metadata(message), **row} if self._reads_metadata else row)
+                tables.append(table)
+            ends.append(len(rows))
+        rows = by_group(tables, rows, self._typed)
+        for index, problem in problems.items():
+            rows[index][PROBLEM] = _reason(problem.what, problem.hint)
+        results = [rows[start:end] for start, end in zip([0, *ends], ends, strict=False)]
+        return list(map(_merge_misfit, results)) if any(PROBLEM in row for row in rows) else results
 
-    def _rows_of(self, message: Message) -> list[dict[str, Any]]:
+    def _unpack(self, message: Message) -> tuple[list[Row], Encoding | None, Refused | None]:
+        """The untyped rows, their encoding if they are from a relational table, and any problem."""
         if message.value is None:
-            return []
+            return [], None, None
         try:
-            rows = rows_of(self._decode(message.value), self._source.before_image)
+            value, encoding = self._decode.parse(message.value, message.headers)
+            if value is None:
+                return [], None, None
+            if not isinstance(value, dict):
+                raise BadInput(f"it is a {type(value).__name__}, not an object")
+            if "op" not in value or not is_change(value):
+                return [value], None, None
+            keys = partial(self._key_columns, message)
+            rows, problem = self._changes.rows(value, encoding.defaults, keys)
+            return rows, (None if connector_of(value) == "mongodb" else encoding), problem
         except Unavailable:
             raise
         except Exception as error:  # producers write what no decoder expects
-            return [{PROBLEM: f"it cannot be read: {getattr(error, 'what', error)}"}]
-        if self._wants_about:
-            about = {
-                "key": message.key.decode(errors="replace"),
-                "offset": message.offset,
-                "partition": message.partition,
-                "time": message.time,
-            }
-            rows = [{_ABOUT: about, **row} for row in rows]
+            what = f"it cannot be read: {getattr(error, 'what', error)}"
+            return [{}], None, Refused(what, getattr(error, "hint", ""))
+
+    def _key_columns(self, message: Message) -> Collection[str]:
+        try:
+            key, _ = self._decode.parse(message.key, message.headers, "key")
+        except Unavailable:
+            raise
+        except Exception:  # keys may have any format
+            return ()
+        return key if isinstance(key, dict) else ()
+
+    def _typed(self, table: Encoding | None, rows: list[Row]) -> list[Row]:
+        if table not in self._readers:
+            self._readers[table] = [
+                ColumnReader(name, dtype, self._source.format, table)
+                for name, dtype in self._fields.items()
+            ]
+        columns = [read(rows) for read in self._readers[table]]
+        rows = list(map(dict, map(zip, repeat(self._fields), zip(*columns, strict=True))))
+        for name, values in zip(self._fields, columns, strict=True):
+            if Refused in set(map(type, values)):
+                _mark_refused(rows, name)
+        event_time = self._source.event_time
+        for row in rows:
+            if row[event_time] is None:
+                row.setdefault(PROBLEM, _reason(f"no {event_time}", _NO_TIME_HINT))
         return rows
 
-    def _typed(self, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        """The rows in the source's types, all at once if every one of them fits."""
-        if not rows:
-            return []
-        try:
-            if not any(PROBLEM in row for row in rows):
-                converted = as_rows(self._table(rows))
-                self._refused = 0
-                return converted
-        except BadInput:
-            pass
-        return [self._one(row) for row in rows]
 
-    def _one(self, row: Mapping[str, Any]) -> dict[str, Any]:
-        try:
-            if PROBLEM in row:
-                raise BadInput(row[PROBLEM])
-            (converted,) = as_rows(self._table([row]))
-        except BadInput as error:
-            self._refused += 1
-            if self._refused > _MOST_REFUSED:
-                raise BadInput(
-                    f"{_MOST_REFUSED} messages in a row do not fit {self._source.name}: "
-                    f"{error.what}",
-                    "Change the schema of the source; the messages are then read again.",
-                ) from None
-            return {PROBLEM: shortened(error.what)}
-        self._refused = 0
-        return converted
+def _metadata(message: Message) -> dict[str, Any]:
+    return {
+        "key": message.key.decode(errors="replace"),
+        "offset": message.offset,
+        "partition": message.partition,
+        "time": Micros(message.time) if message.time > 0 else None,
+    }
 
-    def _table(self, rows: Sequence[Mapping[str, Any]]) -> pa.Table:
-        fields = self._fields
-        piece = Piece({name: values_of(rows, name) for name in fields}, len(rows))
-        names = {name: name for name in fields}
-        return typed(self._source.name, piece, fields, self._source.format, names, Remarks())
+
+def _mark_refused(rows: list[Row], name: str) -> None:
+    for row in rows:
+        if type(value := row[name]) is Refused:
+            row[name] = None
+            row.setdefault(PROBLEM, _reason(f"column {name!r}: {value.what}", value.hint))
+
+
+def _merge_misfit(rows: list[Row]) -> list[Row]:
+    """The rows of a message if all fit, or else one row. Half of an update must not count."""
+    for row in rows:
+        if PROBLEM in row:
+            values = {name: v for image in rows for name, v in image.items() if v is not None}
+            return [values | {PROBLEM: row[PROBLEM]}]
+    return rows
+
+
+def _reason(what: str, hint: str) -> str:
+    what = shortened(what).encode(errors="replace").decode()
+    return f"{what}. {hint}" if hint else what

@@ -1,93 +1,99 @@
-"""Decodes messages of Protobuf with the descriptors that a schema registry has."""
+"""Decodes Protobuf with the descriptors from a schema registry."""
 
 from __future__ import annotations
 
-import base64
-from collections.abc import Callable, Mapping
+import re
+from base64 import b64decode
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from functools import cache
 from importlib import import_module
 from typing import Any
 
-from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 
 from tondo.features.errors import BadInput
+from tondo.features.stream.topics.logical import Decoded, Encoding, Parse
+from tondo.features.stream.topics.protobuf_values import Read, message_reader
 
-_Ask = Callable[[str], Mapping[str, Any]]
-_AS_BYTES = "?format=serialized"
+_MAIN = "<message>"
+_ENCODING = Encoding("Set time.precision.mode=connect.")
+"""Confluent's converter drops the names of Debezium's time types, but keeps Kafka Connect's."""
 
 
-def decoder(number: int, found: Mapping[str, Any], ask: _Ask) -> Callable[[bytes], Any]:
-    """A function that returns the value of a message with the schema of this number."""
+def protobuf_parser(text: str, references: Mapping[str, str]) -> Parse:
+    """The parser for a schema. It and its ``references``, by path, are descriptors in base64."""
     pool = descriptor_pool.DescriptorPool()
-    _add_known(pool)
-    _add_references(pool, found, ask)
-    schema = ask(f"schemas/ids/{number}{_AS_BYTES}")["schema"]
-    file = _added(pool, f"{number}.proto", schema)
-    kinds: dict[tuple[int, ...], Any] = {}
+    file = _add(pool, _MAIN, {**references, _MAIN: text}, set())
 
-    def decode(message: bytes) -> Any:
-        path, start = _path(message)
-        if path not in kinds:
-            kinds[path] = message_factory.GetMessageClass(_descriptor(file, path))
+    @cache
+    def plan(indexes: tuple[int, ...]) -> tuple[Any, Read]:
+        name = file.message_type[indexes[0]].name
+        descriptor = pool.FindFileByName(_MAIN).message_types_by_name[name]
+        for index in indexes[1:]:
+            descriptor = descriptor.nested_types[index]
+        return message_factory.GetMessageClass(descriptor), message_reader(descriptor)
+
+    def parse(payload: bytes) -> Decoded:
         try:
-            value = kinds[path].FromString(message[start:])
-        except DecodeError as error:
+            indexes, start = _indexes(payload)
+            kind, read = plan(indexes)
+            return read(kind.FromString(payload[start:])), _ENCODING
+        except (DecodeError, IndexError) as error:
             raise BadInput(f"it does not match its schema: {error}") from error
-        return json_format.MessageToDict(
-            value, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
-        )
 
-    return decode
+    return parse
 
 
-def _add_known(pool: descriptor_pool.DescriptorPool) -> None:
-    """Adds the types that come with Protobuf, such as Timestamp."""
-    for name in ("any", "duration", "empty", "field_mask", "struct", "timestamp", "wrappers"):
-        module = import_module(f"google.protobuf.{name}_pb2")
-        pool.AddSerializedFile(module.DESCRIPTOR.serialized_pb)
-
-
-def _add_references(
-    pool: descriptor_pool.DescriptorPool, found: Mapping[str, Any], ask: _Ask
-) -> None:
-    for each in found.get("references", ()):
-        place = f"subjects/{each['subject']}/versions/{each['version']}"
-        _add_references(pool, ask(place), ask)
-        _added(pool, each["name"], ask(f"{place}{_AS_BYTES}")["schema"])
-
-
-def _added(pool: descriptor_pool.DescriptorPool, name: str, schema: str) -> Any:
-    file = descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(schema))
-    file.name = name
+def _add(pool: Any, path: str, texts: Mapping[str, str], added: set[str]) -> Any:
+    """Adds a file to the pool, after its imports, and returns it."""
+    added.add(path)
+    data = b64decode(texts[path]) if path in texts else _built_in(path)
+    file = descriptor_pb2.FileDescriptorProto.FromString(data)
+    file.name = path
+    for dependency in file.dependency:
+        if dependency not in added:
+            _add(pool, dependency, texts, added)
+    if file.syntax == "proto3":
+        _drop_defaults(file.message_type)
     pool.AddSerializedFile(file.SerializeToString())
-    return pool.FindFileByName(name)
+    return file
 
 
-def _path(message: bytes) -> tuple[tuple[int, ...], int]:
-    """Which message of the file it is, from the outermost on, and where its content begins."""
-    count, at = _number(message, 0)
-    path = []
+def _built_in(path: str) -> Any:
+    """The descriptor of a file that serializers do not register. Raises KeyError for others."""
+    if path.startswith("confluent/"):
+        import_module("confluent_kafka.schema_registry.protobuf")
+    elif re.fullmatch(r"google/(protobuf|type)/\w+\.proto", path):
+        with suppress(ModuleNotFoundError):
+            import_module(f"{path.removesuffix('.proto').replace('/', '.')}_pb2")
+    return descriptor_pool.Default().FindFileByName(path).serialized_pb
+
+
+def _drop_defaults(messages: Iterable[Any]) -> None:
+    """Confluent's converter declares default values, which proto3 does not allow."""
+    for message in messages:
+        for field in message.field:
+            field.ClearField("default_value")
+        _drop_defaults(message.nested_type)
+
+
+def _indexes(payload: bytes) -> tuple[tuple[int, ...], int]:
+    """Which message type of the file it is, from the outermost on, and where its content begins."""
+    count, at = _varint(payload, 0)
+    indexes = []
     for _ in range(count):
-        place, at = _number(message, at)
-        path.append(place)
-    return tuple(path) or (0,), at
+        index, at = _varint(payload, at)
+        indexes.append(index)
+    return tuple(indexes) or (0,), at
 
 
-def _number(message: bytes, at: int) -> tuple[int, int]:
-    """A zigzag-encoded number, and the place after it."""
-    value = shift = 0
-    while True:
-        if at >= len(message):
-            raise BadInput("it ends before its content")
-        value |= (message[at] & 0x7F) << shift
-        shift, at = shift + 7, at + 1
-        if message[at - 1] < 0x80:
-            return (value >> 1) ^ -(value & 1), at
-
-
-def _descriptor(file: Any, path: tuple[int, ...]) -> Any:
-    first, *rest = path
-    found = list(file.message_types_by_name.values())[first]
-    for place in rest:
-        found = found.nested_types[place]
-    return found
+def _varint(payload: bytes, at: int) -> tuple[int, int]:
+    """A zigzag-encoded number that is not negative, and the position after it."""
+    value = 0
+    for size, byte in enumerate(payload[at : at + 5]):
+        value |= (byte & 0x7F) << 7 * size
+        if byte < 0x80 and not value & 1:
+            return value >> 1, at + size + 1
+    raise IndexError("invalid message index")

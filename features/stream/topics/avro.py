@@ -1,0 +1,91 @@
+"""Decodes Avro, keeping the units of times."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from io import BytesIO
+from typing import Any
+
+import orjson
+from fastavro import parse_schema, read, schemaless_reader
+
+from tondo.features.errors import BadInput
+from tondo.features.stream.topics import connect, logical
+from tondo.features.stream.topics.logical import Decoded, Encoding, Parse, scaled_decimal
+
+_LABELS: Mapping[str, type] = {
+    "date": logical.Days,
+    "timestamp-millis": logical.Millis,
+    "timestamp-micros": logical.Micros,
+    "timestamp-nanos": logical.Nanos,
+    "local-timestamp-millis": logical.LocalMillis,
+    "local-timestamp-micros": logical.LocalMicros,
+    "local-timestamp-nanos": logical.LocalNanos,
+    **connect.LABELS,
+}
+_LABELLED = "tondo"
+"""A logical type of our own, so that other users of fastavro in this process are not affected."""
+
+
+def _label(value: Any, schema: Any, _: Any) -> Any:
+    return _LABELS[schema[_LABELLED]](value)
+
+
+read.LOGICAL_READERS.update({f"{kind}-{_LABELLED}": _label for kind in ("int", "long", "string")})
+
+
+def avro_parser(text: str, references: Iterable[str]) -> Parse:
+    """The parser for a schema. Each of the ``references`` comes after those that it uses."""
+    named: dict[str, Any] = {}
+    for reference in references:
+        parse_schema(_with_labels(orjson.loads(reference)), named)
+    schema = _with_labels(orjson.loads(text))
+    is_record = isinstance(schema, dict) and schema["type"] == "record"
+    if not is_record:
+        # fastavro only resolves references inside a record. Wrapping does not change the bytes.
+        schema = {"type": "record", "name": "_Value", "fields": [{"name": "value", "type": schema}]}
+    parsed, encoding = parse_schema(schema, named), Encoding(defaults=_defaults(schema))
+
+    def parse(payload: bytes) -> Decoded:
+        stream = BytesIO(payload)
+        try:
+            value: Any = schemaless_reader(stream, parsed, None)
+        except (EOFError, IndexError, ValueError, TypeError) as error:
+            raise BadInput(f"it does not match its schema: {error!r}") from error
+        if stream.read(1):
+            raise BadInput("it does not match its schema: bytes are left over")
+        return (value if is_record else value["value"]), encoding
+
+    return parse
+
+
+def _with_labels(schema: Any) -> Any:
+    if isinstance(schema, list):
+        return [_with_labels(part) for part in schema]
+    if not isinstance(schema, dict):
+        return schema
+    if schema.get("logicalType") != "time-millis":  # which is read as text
+        for name in (schema.get("connect.name", ""), schema.get("logicalType", "")):
+            if name in _LABELS and issubclass(_LABELS[name], str) == (schema["type"] == "string"):
+                return schema | {"logicalType": _LABELLED, _LABELLED: name}
+    nested = schema.keys() & {"type", "fields", "items", "values"}
+    return schema | {key: _with_labels(schema[key]) for key in nested}
+
+
+def _defaults(envelope: Mapping[str, Any]) -> dict[str, Any]:
+    """The default values of a table's columns, if this is the schema of its changes."""
+    before = next((_type(field) for field in envelope["fields"] if field["name"] == "before"), {})
+    defaults = {}
+    for field in before.get("fields", ()):
+        default, kind = field.get("default"), _type(field)
+        if isinstance(default, str) and kind.get("type") == "bytes":
+            default = default.encode("latin-1", "replace")
+            if kind.get("logicalType") == "decimal":
+                default = scaled_decimal(default, kind.get("scale", 0))
+        defaults[field["name"]] = default
+    return defaults
+
+
+def _type(field: Mapping[str, Any]) -> dict[str, Any]:
+    branches = field["type"] if isinstance(field["type"], list) else [field["type"]]
+    return next((branch for branch in branches if isinstance(branch, dict)), {})

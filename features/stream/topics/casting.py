@@ -1,0 +1,59 @@
+"""Converts many values at once, such that each gets the result that it would get alone.
+
+The readers of files infer formats from whole columns. That is not safe in a topic, where chance
+decides which messages share a batch.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any, TypeVar
+
+import pyarrow as pa
+
+from tondo.features.dtypes import DType, as_list
+from tondo.features.errors import BadInput
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.column import Column
+from tondo.features.stream.topics.logical import Refused
+
+Key = TypeVar("Key", bound=Hashable)
+_OPTIONS = " For a topic, set such options in the source: times=, dates= or decimal=."
+
+
+def by_group(
+    keys: Sequence[Key], values: list[Any], convert: Callable[[Key, list[Any]], list[Any]]
+) -> list[Any]:
+    """Converts the values with equal keys together. The results are in the original order."""
+    if keys and keys.count(keys[0]) == len(keys):
+        return convert(keys[0], values)
+    groups = defaultdict[Key, list[Any]](list)
+    for key, value in zip(keys, values, strict=True):
+        groups[key].append(value)
+    results = {key: iter(convert(key, group)) for key, group in groups.items()}
+    return [next(results[key]) for key in keys]
+
+
+def cast_values(
+    column: Column, values: list[Any], dtype: DType, arrow: pa.DataType | None = None
+) -> list[Any]:
+    """Converts JSON values, or values of an ``arrow`` type, by the rules for files.
+
+    Those that do not fit are found by bisection, and become ``Refused``. Times become UTC µs.
+    """
+    try:
+        array = cast_column(column, values if arrow is None else pa.array(values, arrow), dtype)
+        return as_list(array.cast(pa.int64()) if dtype == "time" else array)
+    except Exception as error:  # no value may block a partition, whatever Arrow makes of it
+        if len(values) == 1:
+            return [_refusal(column, error)]
+    halves = values[: len(values) // 2], values[len(values) // 2 :]
+    return [result for half in halves for result in cast_values(column, half, dtype, arrow)]
+
+
+def _refusal(column: Column, error: Exception) -> Refused:
+    if not isinstance(error, BadInput):
+        return Refused(str(error))
+    what = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
+    return Refused(what, error.hint + _OPTIONS if "--" in error.hint else error.hint)

@@ -1,0 +1,201 @@
+"""Converts decoded values to the type that a source declares for their column."""
+
+from __future__ import annotations
+
+import re
+from base64 import b64encode
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
+from hashlib import md5
+from itertools import islice
+from types import NoneType
+from typing import Any
+from uuid import UUID
+
+from tondo.features.dtypes import DType, element_of
+from tondo.features.reading.column import Column
+from tondo.features.reading.format import Format
+from tondo.features.reading.json_rows import values_of
+from tondo.features.stream.topics import extended_json, logical
+from tondo.features.stream.topics.casting import by_group, cast_values
+from tondo.features.stream.topics.changes import FULL_IDENTITY, Row
+from tondo.features.stream.topics.logical import Encoding, Refused, scaled_decimal
+from tondo.features.stream.topics.time_columns import TimeColumn
+
+_PLACEHOLDER = "__debezium_unavailable_value"
+_PLACEHOLDER_BYTES = _PLACEHOLDER.encode()
+_PLACEHOLDER_NUMBERS = list(_PLACEHOLDER_BYTES)
+_PLACEHOLDER_TEXTS = (
+    _PLACEHOLDER,
+    b64encode(_PLACEHOLDER_BYTES).decode(),
+    _PLACEHOLDER_BYTES.hex(),
+    f'{{"{_PLACEHOLDER}":"{_PLACEHOLDER}"}}',
+    str(UUID(bytes=md5(_PLACEHOLDER_BYTES, usedforsecurity=False).digest(), version=3)),
+)
+"""Debezium's stand-in for an unchanged large value, as text, bytes, hstore and UUID."""
+_UNAVAILABLE = Refused("Debezium sent a placeholder for an unchanged large value", FULL_IDENTITY)
+_BASE64 = re.compile(r"(?!Infinity$)(?:[A-Za-z0-9+/]{4})*[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]{2}")
+_DECIMAL_HINT = (
+    "Set value.converter.schemas.enable=true or decimal.handling.mode=double. If numbers are sent "
+    'as text, add decimal="." to the source.'
+)
+
+
+class ColumnReader:
+    """Reads one column. ``table`` is the encoding of rows from a relational database."""
+
+    def __init__(self, name: str, dtype: DType, format: Format, table: Encoding | None) -> None:
+        self._name, self._dtype = name, dtype
+        self._column = Column("", name, 1, replace(format, read_as=None), format.decimal)
+        self._times = TimeColumn(self._column, table)
+        self._hides_decimals = table is not None and table.hides_decimals
+        self._parent = name.rpartition(".")[0] if table else ""
+        self._replacements: dict[str, Any] = {
+            **dict.fromkeys(_PLACEHOLDER_TEXTS, _UNAVAILABLE),
+            **(format.read_as or {}).get(name, {}),
+        }
+
+    def __call__(self, rows: list[Row]) -> list[Any]:
+        """The column's value in each row, as the log stores it, or ``Refused``."""
+        values = values_of(rows, self._name)
+        if self._name.endswith(".$date"):
+            values = [{"$date": value} for value in values]
+        if self._parent and None in values:
+            values = [
+                _UNAVAILABLE if isinstance(parent, dict) and _PLACEHOLDER in parent else value
+                for parent, value in zip(values_of(rows, self._parent), values, strict=True)
+            ]
+        return self._read(self._dtype, values)
+
+    def _read(self, dtype: DType, values: list[Any]) -> list[Any]:
+        return by_group(list(map(type, values)), values, partial(self._read_kind, dtype))
+
+    def _read_kind(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:
+        if kind is not str:
+            return self._convert(dtype, kind, values)
+        if not self._replacements.keys().isdisjoint(values):
+            values = [self._replacements.get(text, text) for text in values]
+        if self._hides_decimals and dtype in ("float", "int") and not self._column.decimal:
+            values = list(map(_unless_base64, values))
+        return by_group(list(map(type, values)), values, partial(self._convert, dtype))
+
+    def _convert(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:
+        if kind in (NoneType, Refused) or _are_typed(dtype, kind, values):
+            return values
+        if "<" in dtype:
+            return self._nested(dtype, values)
+        if simplify := _simplifier(dtype, kind):
+            return self._read(dtype, [_attempt(simplify, value, dtype) for value in values])
+        if dtype == "time":
+            return self._times.read(kind, values)
+        return cast_values(self._column, values, dtype)
+
+    def _nested(self, dtype: DType, values: list[Any]) -> list[Any]:
+        is_map, inner = dtype.startswith("map<"), element_of(dtype)
+        containers = [_attempt(_map if is_map else _list, value, dtype) for value in values]
+        items: list[Any] = []
+        for container in containers:
+            if type(container) is not Refused:
+                items += container.values() if is_map else container
+        if inner == "float":  # embeddings may have flags among their numbers
+            items = [float(item) if type(item) is bool else item for item in items]
+        converted = iter(self._read(inner, items))
+
+        def refill(container: Any) -> Any:
+            elements = list(islice(converted, len(container)))
+            if Refused in map(type, elements):
+                return next(element for element in elements if type(element) is Refused)
+            return dict(zip(container, elements, strict=True)) if is_map else elements
+
+        return [each if type(each) is Refused else refill(each) for each in containers]
+
+
+def _are_typed(dtype: DType, kind: type, values: list[Any]) -> bool:
+    """A fast test for values that need no conversion."""
+    if kind is int:
+        return dtype == "int" and min(values) >= -(2**63) and max(values) < 2**63
+    if kind is str:
+        return dtype == "str" and all(map(str.isascii, values))
+    return (kind, dtype) in ((float, "float"), (bool, "bool"))
+
+
+def _unless_base64(value: Any) -> Any:
+    if isinstance(value, str) and _BASE64.fullmatch(value):
+        return Refused(f"{value!r} may be a decimal in base64, of unknown scale", _DECIMAL_HINT)
+    return value
+
+
+def _attempt(convert: Callable[[Any], Any], value: Any, dtype: DType) -> Any:
+    try:
+        return convert(value)
+    except (ArithmeticError, KeyError, TypeError, ValueError):
+        return Refused(f"{value!r} is not {dtype}", "Correct the source's schema, or the producer.")
+
+
+def _simplifier(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
+    """The function that brings values of a kind closer to a type, if there is one."""
+    if simplify := _FOR_TYPE.get((kind, dtype)) or _FOR_ANY_TYPE.get(kind):
+        return simplify
+    if dtype == "time" or kind is logical.ProtobufTimestamp:
+        return None
+    if kind is logical.LocalText:
+        return str
+    return int if issubclass(kind, logical.Ticks | logical.Span) else None
+
+
+def _list(value: Any) -> Any:
+    if not isinstance(value, list):
+        raise TypeError(value)
+    return _UNAVAILABLE if value == _PLACEHOLDER_NUMBERS else value
+
+
+def _map(value: Any) -> dict[str, Any]:
+    if isinstance(value, list):  # Kafka Connect writes some maps as lists of entries
+        value = dict((e["key"], e["value"]) if isinstance(e, dict) else _list(e) for e in value)
+    if not isinstance(value, dict):
+        raise TypeError(value)
+    return {str(key).encode().decode(): item for key, item in value.items()}  # no lone surrogates
+
+
+def _record(value: Row) -> Any:
+    if value.keys() != {"scale", "value"}:
+        return extended_json.unwrap(value)
+    if isinstance(value["value"], bytes):  # Debezium's NUMERIC without a declared scale
+        return scaled_decimal(value["value"], value["scale"])
+    return Refused(f"{value!r} may be a decimal in base64", _DECIMAL_HINT)
+
+
+def _whole(number: Decimal) -> int:
+    if not -(2**63) <= number < 2**63 or number != int(number):
+        raise ValueError(number)
+    return int(number)
+
+
+def _iso_text(ticks: logical.Ticks) -> str:
+    seconds, nanos = divmod(ticks * ticks.nanos, 10**9)
+    moment = datetime(1970, 1, 1) + timedelta(seconds=seconds)  # noqa: DTZ001  the Z follows
+    fraction = f".{nanos:09}".removesuffix("000").removesuffix("000") if nanos else ""
+    return f"{moment.isoformat()}{fraction}Z"
+
+
+_FOR_TYPE: Mapping[tuple[type, DType], Callable[[Any], Any]] = {
+    (bytes, "str"): lambda data: b64encode(data).decode(),
+    (int, "bool"): {0: False, 1: True}.__getitem__,  # MySQL's BOOLEAN
+    (Decimal, "float"): float,
+    (Decimal, "int"): _whole,
+    (logical.Days, "str"): _iso_text,
+    (logical.Long, "float"): float,
+    (logical.Long, "str"): str,
+    (logical.ProtobufTimestamp, "str"): _iso_text,
+}
+_FOR_ANY_TYPE: Mapping[type, Callable[[Any], Any]] = {
+    dict: _record,
+    time: str,
+    Decimal: str,
+    UUID: str,
+    logical.Composite: lambda record: record.value,
+    logical.Long: int,
+}

@@ -1,0 +1,119 @@
+"""Decodes JSON, using Kafka Connect's schema if the message or the registry has one."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from functools import lru_cache, partial
+from typing import Any
+
+import orjson
+
+from tondo.features.reading.json_text import parse_json
+from tondo.features.stream.topics import logical
+from tondo.features.stream.topics.logical import Decoded, Encoding, Parse, Refused, scaled_decimal
+
+_Label = Callable[[Any], Any]
+_Schema = Mapping[str, Any]
+_SPANS = ("Time", "MicroTime", "NanoTime", "MicroDuration", "NanoDuration")
+LABELS: Mapping[str, type] = {
+    "org.apache.kafka.connect.data.Date": logical.Days,
+    "org.apache.kafka.connect.data.Time": logical.Span,
+    "org.apache.kafka.connect.data.Timestamp": logical.ConnectTimestamp,
+    "io.debezium.time.Date": logical.Days,
+    "io.debezium.time.Timestamp": logical.LocalMillis,
+    "io.debezium.time.MicroTimestamp": logical.LocalMicros,
+    "io.debezium.time.NanoTimestamp": logical.LocalNanos,
+    "io.debezium.time.IsoDate": logical.LocalText,
+    "io.debezium.time.IsoTimestamp": logical.LocalText,
+    **{f"io.debezium.time.{name}": logical.Span for name in _SPANS},
+}
+"""The label for each logical type of Kafka Connect and Debezium."""
+_DECIMAL = "org.apache.kafka.connect.data.Decimal"
+_SCHEMALESS = Encoding("Set value.converter.schemas.enable=true.", hides_decimals=True)
+
+
+def parse_message(text: bytes) -> Decoded:
+    """Parses plain JSON, or an envelope with ``schema`` and ``payload``."""
+    value = parse_json(text)
+    if type(value) is not dict or "payload" not in value or value.keys() != {"schema", "payload"}:
+        return value, _SCHEMALESS
+    if not isinstance(value["schema"], dict) or value["schema"].get("type") != "struct":
+        return value["payload"], _SCHEMALESS
+    label, encoding = _plan(orjson.dumps(value["schema"]))
+    return _apply(label, value["payload"]), encoding
+
+
+def json_schema_parser(schema: str) -> Parse:
+    """The parser for a JSON Schema. Only those written by Kafka Connect have logical types."""
+    if '"connect.index"' not in schema:
+        return parse_message
+    label, encoding = _plan(orjson.dumps(_from_json_schema(orjson.loads(schema))))
+    return lambda text: (_apply(label, parse_json(text)), encoding)
+
+
+def _from_json_schema(schema: Any) -> _Schema:
+    if not isinstance(schema, dict):
+        return {}
+    branches = [branch for branch in schema.get("oneOf", ()) if branch.get("type") != "null"]
+    if len(branches) == 1:
+        schema = schema | branches[0]
+    properties = schema.get("properties", {})
+    return {
+        "type": schema.get("connect.type"),
+        "name": schema.get("title"),
+        "default": schema.get("default"),
+        "parameters": schema.get("connect.parameters"),
+        "fields": [{**_from_json_schema(part), "field": name} for name, part in properties.items()],
+        "items": _from_json_schema(schema.get("items")),
+        "values": _from_json_schema(schema.get("additionalProperties")),
+    }
+
+
+@lru_cache(maxsize=256)
+def _plan(text: bytes) -> tuple[_Label | None, Encoding]:
+    schema = orjson.loads(text)
+    columns = _fields(_fields(schema).get("before", {}))
+    defaults = {name: _apply(_compile(part), part.get("default")) for name, part in columns.items()}
+    return _compile(schema), Encoding(defaults=defaults)
+
+
+def _fields(schema: _Schema) -> dict[str, _Schema]:
+    return {field.get("field"): field for field in schema.get("fields", ())}
+
+
+def _compile(schema: _Schema) -> _Label | None:
+    """The function that labels values of a schema; None if they need no label."""
+    if label := LABELS.get(schema.get("name", "")):
+        return lambda value: label(value) if issubclass(label, type(value)) else value
+    if schema.get("name") == _DECIMAL:
+        return partial(_decimal, (schema.get("parameters") or {}).get("scale"))
+    if schema.get("type") == "bytes":
+        return partial(b64decode, validate=True)
+    if schema.get("items") and (item := _compile(schema["items"])):
+        return lambda values: [_apply(item, value) for value in values]
+    if schema.get("values") and (entry := _compile(schema["values"])):
+        return lambda values: {key: _apply(entry, value) for key, value in dict(values).items()}
+    labels = {name: inner for name, part in _fields(schema).items() if (inner := _compile(part))}
+    return partial(_record, labels) if labels else None
+
+
+def _apply(label: _Label | None, value: Any) -> Any:
+    try:
+        return value if label is None or value is None else label(value)
+    except (ArithmeticError, TypeError, ValueError):
+        return Refused(f"{value!r} does not match its schema")
+
+
+def _record(labels: Mapping[str, _Label], record: dict[str, Any]) -> dict[str, Any]:
+    for name, label in labels.items():
+        if name in record:
+            record[name] = _apply(label, record[name])
+    return record
+
+
+def _decimal(scale: Any, value: Any) -> Decimal | float:
+    if isinstance(value, str):
+        return scaled_decimal(b64decode(value, validate=True), int(scale))
+    return value if isinstance(value, float) else Decimal(value)  # decimal.format=NUMERIC

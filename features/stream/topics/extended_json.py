@@ -1,0 +1,49 @@
+"""Reads MongoDB's Extended JSON, in which dates, ids and some numbers are objects."""
+
+from __future__ import annotations
+
+from base64 import b64decode
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+from tondo.features.stream.topics.logical import Millis
+
+_UUID_SUBTYPE = 4
+
+
+def unwrap(value: Mapping[str, Any]) -> Any:
+    """The value that an object such as ``{"$oid": …}`` stands for.
+
+    Raises an error, such as ValueError, for any other object.
+    """
+    if "$binary" in value:
+        return _binary(value)
+    ((name, inner),) = value.items()
+    return _READERS[name](inner)
+
+
+def _date(value: Any) -> Any:
+    if isinstance(value, dict):
+        value = unwrap(value)
+    return Millis(value) if type(value) is int else value
+
+
+def _binary(value: Mapping[str, Any]) -> bytes | UUID:
+    inner = value["$binary"]
+    is_legacy = isinstance(inner, str)
+    data = b64decode(inner if is_legacy else inner["base64"], validate=True)
+    subtype = value["$type"] if is_legacy else inner["subType"]
+    return UUID(bytes=data) if int(subtype, 16) == _UUID_SUBTYPE else data
+
+
+_READERS: Mapping[str, Callable[[Any], Any]] = {
+    "$date": _date,
+    "$numberDecimal": Decimal,
+    "$numberDouble": float,
+    "$numberInt": lambda digits: int(str(digits)),
+    "$numberLong": lambda digits: int(str(digits)),
+    "$oid": lambda text: text,
+    "$timestamp": lambda parts: Millis(int(parts["t"]) * 1_000),
+}

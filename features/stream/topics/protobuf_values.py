@@ -1,0 +1,149 @@
+"""Turns Protobuf messages into dictionaries, with a plan that is compiled once for each type."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
+from typing import Any
+from zoneinfo import ZoneInfo
+
+import numpy as np
+from google.protobuf import json_format
+
+from tondo.features.stream.topics.logical import (
+    Composite,
+    Days,
+    LocalNanos,
+    Long,
+    Nanos,
+    ProtobufTimestamp,
+    Refused,
+    scaled_decimal,
+)
+
+Read = Callable[[Any], Any]
+_EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001  a local time
+_NULL_OR_ZERO = Refused(
+    "this Protobuf schema cannot tell NULL from 0, false or empty text",
+    "Set value.converter.optional.for.nullables=true.",
+)
+
+
+def message_reader(descriptor: Any) -> Read:
+    """The function that converts messages of a type. Unset optional fields become None."""
+    read = _message(descriptor, {})
+    fields = descriptor.fields_by_name
+    is_change = all(name in fields for name in ("before", "after", "op", "source", "ts_ms"))
+    # Debezium declares ts_ms as nullable, so it shows whether the converter preserves nulls.
+    if not is_change or fields["ts_ms"].has_presence or fields["after"].message_type is None:
+        return read
+    columns = [
+        field.name for field in fields["after"].message_type.fields if not field.has_presence
+    ]
+
+    def read_change(message: Any) -> Any:
+        change = read(message)
+        for row in filter(None, (change["before"], change["after"])):
+            row |= {name: _NULL_OR_ZERO for name in columns if row[name] in (0, "", b"")}
+        return change
+
+    return read_change
+
+
+def _message(descriptor: Any, readers: dict[str, Read]) -> Read:
+    name = descriptor.full_name
+    if name in readers:
+        return readers[name]
+    if name == "google.protobuf.Timestamp":
+        return lambda message: ProtobufTimestamp(message.seconds * 10**9 + message.nanos)
+    if descriptor.file.name == "google/protobuf/wrappers.proto":
+        read_value = _single(descriptor.fields[0], readers)
+        return lambda message: read_value(message.value)
+    if name.startswith("google.protobuf."):
+        return partial(_attempt, _as_json)
+    plan: list[tuple[str, bool, Read]] = []
+    combine = _COMPOSITES.get(name)
+
+    def read(message: Any) -> Any:
+        fields = {
+            key: None if optional and not message.HasField(key) else convert(getattr(message, key))
+            for key, optional, convert in plan
+        }
+        return Composite(fields, _attempt(combine, message)) if combine else fields
+
+    readers[name] = read  # before its fields, because a type may contain itself
+    plan += [
+        (field.name, field.has_presence, _field(field, readers)) for field in descriptor.fields
+    ]
+    return read
+
+
+def _field(field: Any, readers: dict[str, Read]) -> Read:
+    if field.message_type and field.message_type.GetOptions().map_entry:
+        entry = _single(field.message_type.fields_by_name["value"], readers)
+        return lambda entries: {_key(key): entry(entries[key]) for key in entries}
+    read = _single(field, readers)
+    # Older versions of the library only have the label, and newer ones only is_repeated.
+    is_repeated = (
+        field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED
+    )
+    return (lambda values: list(map(read, values))) if is_repeated else read
+
+
+def _single(field: Any, readers: dict[str, Read]) -> Read:
+    if field.message_type:
+        return _message(field.message_type, readers)
+    if field.enum_type:
+        names = {value.number: value.name for value in reversed(field.enum_type.values)}
+        return lambda number: names.get(number, number)
+    if field.cpp_type in (field.CPPTYPE_INT64, field.CPPTYPE_UINT64):
+        return Long
+    if field.cpp_type == field.CPPTYPE_FLOAT:
+        return lambda number: float(str(np.float32(number)))  # 0.1, as in Protobuf's JSON
+    return lambda value: value
+
+
+def _key(key: Any) -> str:
+    return key if isinstance(key, str) else str(key).lower()
+
+
+def _attempt(convert: Read, message: Any) -> Any:
+    try:
+        return convert(message)
+    except (ArithmeticError, KeyError, TypeError, ValueError, json_format.Error) as error:
+        return Refused(f"invalid {message.DESCRIPTOR.full_name}: {error}")
+
+
+def _as_json(message: Any) -> Any:
+    return json_format.MessageToDict(
+        message, preserving_proto_field_name=True, always_print_fields_with_no_presence=True
+    )
+
+
+def _date(message: Any) -> date:
+    return date(message.year, message.month, message.day)
+
+
+def _time(message: Any) -> time:
+    return time(message.hours, message.minutes, message.seconds, message.nanos // 1_000)
+
+
+def _date_time(message: Any) -> Nanos:
+    local = datetime.combine(_date(message), _time(message))
+    offset = timedelta(seconds=message.utc_offset.seconds)
+    if message.HasField("time_zone"):
+        offset = ZoneInfo(message.time_zone.id).utcoffset(local) or timedelta()
+    label = Nanos if message.WhichOneof("time_offset") else LocalNanos
+    return label((local - _EPOCH - offset) // timedelta(microseconds=1) * 1_000)
+
+
+_COMPOSITES: Mapping[str, Read] = {
+    "confluent.type.Decimal": lambda message: scaled_decimal(message.value, message.scale),
+    "google.type.Date": lambda message: Days((_date(message) - _EPOCH.date()).days),
+    "google.type.DateTime": _date_time,
+    "google.type.Decimal": lambda message: Decimal(message.value or 0),
+    "google.type.Money": lambda message: Decimal(f"{message.units * 10**9 + message.nanos}E-9"),
+    "google.type.TimeOfDay": _time,
+}

@@ -1,0 +1,99 @@
+"""Fetches schemas with Confluent's client, and tells a missing schema from an outage."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import cached_property
+from typing import Any, NamedTuple
+from uuid import UUID
+
+from tondo.features.errors import BadInput, Unavailable
+from tondo.features.extras import how_to_install
+
+_NOT_FOUND = (40401, 40402, 40403)
+"""The registry's error codes for an unknown subject, version and schema."""
+
+
+class Schema(NamedTuple):
+    """A schema of the kind AVRO, JSON or PROTOBUF; the latter as a descriptor in base64.
+
+    ``references`` has all schemas that it needs by name, each after those that it needs itself.
+    """
+
+    kind: str
+    text: str
+    references: Mapping[str, str]
+
+
+class Registry:
+    """A schema registry. ``credentials`` are a user and a password, if it requires them."""
+
+    def __init__(self, url: str, credentials: tuple[str, str] | None, timeout_s: float) -> None:
+        # The feed retries, and reports the error in the meantime.
+        self._settings = {"url": url, "timeout": timeout_s, "max.retries": 0}
+        if credentials:
+            self._settings["basic.auth.user.info"] = ":".join(credentials)
+
+    def schema(self, schema_id: int | UUID) -> Schema:
+        """Fetches a schema. Raises BadInput if there is none, and Unavailable for other errors."""
+        try:
+            return self._fetch(schema_id)
+        except Exception as error:  # the client passes on whatever its HTTP library raises
+            if self._is_final(error):
+                raise BadInput(
+                    f"the registry has no schema {schema_id}, or lacks one that it refers to",
+                    "Check that the producer uses the registry in stream.registry_url.",
+                ) from error
+            what = f"schema {schema_id} cannot be fetched from the schema registry: {error}"
+            raise Unavailable(what, _hint(error)) from error
+
+    @cached_property
+    def _client(self) -> Any:
+        from confluent_kafka.schema_registry import SchemaRegistryClient
+
+        return SchemaRegistryClient(self._settings)
+
+    def _fetch(self, schema_id: int | UUID) -> Schema:
+        schema, form = self._get(schema_id, None), None
+        if schema.schema_type == "PROTOBUF":
+            form = "serialized"
+            schema = self._get(schema_id, form)
+        if not isinstance(schema.schema_str, str):
+            raise ValueError("the response has no schema")
+        references: dict[str, str] = {}
+        if schema.schema_type != "JSON":
+            self._collect(schema, form, references)
+        return Schema(schema.schema_type or "AVRO", schema.schema_str, references)
+
+    def _get(self, schema_id: int | UUID, form: str | None) -> Any:
+        self._client.clear_caches()  # they ignore the format
+        if isinstance(schema_id, UUID):
+            return self._client.get_schema_by_guid(str(schema_id), fmt=form)
+        return self._client.get_schema(schema_id, fmt=form)
+
+    def _collect(self, schema: Any, form: str | None, references: dict[str, str]) -> None:
+        for reference in schema.references or ():
+            if reference.name not in references:
+                version = self._client.get_version(
+                    reference.subject, reference.version, deleted=True, fmt=form
+                )
+                self._collect(version.schema, form, references)
+                references[reference.name] = version.schema.schema_str
+
+    def _is_final(self, error: Exception) -> bool:
+        code = getattr(error, "error_code", None)
+        if code != 404:
+            return code in _NOT_FOUND
+        # An unknown route: either the URL is wrong, or the registry is too old to have GUIDs.
+        try:
+            return "AVRO" in self._client.get_schema_types()
+        except Exception:
+            return False
+
+
+def _hint(error: Exception) -> str:
+    if isinstance(error, ImportError):
+        return how_to_install("confluent_kafka")
+    if getattr(error, "http_status_code", None) in (401, 403):
+        return "Check stream.registry_user and stream.registry_password_file."
+    return "Check stream.registry_url, and that the registry is running."

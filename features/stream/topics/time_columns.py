@@ -1,0 +1,125 @@
+"""Converts the times in messages to UTC µs: by their schema, or else by their size or spelling."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+
+from tondo.features.reading.column import Column
+from tondo.features.reading.format import ORDERS, UNITS
+from tondo.features.reading.stamps import _FORMS
+from tondo.features.reading.times import _EARLIEST, _FIRST, _LAST, _LAST_SERIAL, _LATEST, LOCAL
+from tondo.features.stream.topics.casting import by_group, cast_values
+from tondo.features.stream.topics.logical import (
+    ConnectTimestamp,
+    Encoding,
+    Local,
+    LocalText,
+    ProtobufTimestamp,
+    Refused,
+    Span,
+    Ticks,
+)
+
+_NUMBER = re.compile(r"\s*-?[0-9]{1,19}(?:[.,][0-9]+)?\s*")
+_UNIT_LIMITS = [limit * factor for factor in UNITS.values() for limit in (_EARLIEST, _LATEST)]
+_SIZES = sorted({0, _LAST_SERIAL, *_UNIT_LIMITS, *(10**digits for digits in range(19))})
+"""The sizes at which the meaning of a number may change."""
+_YEAR_9999 = [(253_370_764_800 * factor, 253_402_387_200 * factor) for factor in (1, 10**3, 10**6)]
+"""The year 9999 in s, ms and µs. In the next smaller unit, these numbers are in January 1978."""
+_FOREVER = Refused("the number may be a time in 1978 or in 9999", "Name its unit with times=.")
+_EARLY_1970 = range(-_LATEST * 1_000, _LATEST * 1_000)
+"""Where day numbers end up, and ordinary times whose unit is taken for a smaller one."""
+_OUT_OF_RANGE = Refused("the time is not in the years 1 to 9999", "Use null or 9999-12-31.")
+
+
+class TimeColumn:
+    """Reads a time column. ``table`` is the encoding of rows from a relational database."""
+
+    def __init__(self, column: Column, table: Encoding | None) -> None:
+        self._column, self._table = column, table
+        self._zone = column.format.zone or "UTC"
+        self._local = replace(column, format=replace(column.format, times=self._zone))
+
+    def read(self, kind: type, values: list[Any]) -> list[Any]:
+        """UTC µs or ``Refused`` for each of the values, which all have the type ``kind``."""
+        if issubclass(kind, Ticks):
+            return self._ticks(kind, values)
+        if kind is Span:
+            refusal = Refused("it is a duration or a time of day", "Declare the column as int.")
+            return [refusal] * len(values)
+        if kind is LocalText:
+            return cast_values(self._local, [text.removesuffix("Z") for text in values], "time")
+        if kind in (int, float):
+            return self._numbers(values)
+        if kind is str and any(map(_NUMBER.fullmatch, values)):
+            values = list(map(self._as_number, values))
+            return by_group(list(map(type, values)), values, self._parsed)
+        return cast_values(self._column, values, "time")
+
+    def _ticks(self, kind: type[Ticks], values: list[Any]) -> list[Any]:
+        nanos = kind.nanos
+        micros = [value * nanos // 1_000 for value in values]
+        is_local = issubclass(kind, Local) or (
+            self._table is not None and kind in (ConnectTimestamp, ProtobufTimestamp)
+        )
+
+        def convert(fits: bool, group: list[Any]) -> list[Any]:
+            if not fits:
+                return [_OUT_OF_RANGE] * len(group)
+            return cast_values(self._local, group, "time", LOCAL) if is_local else group
+
+        return by_group([_FIRST <= time <= _LAST for time in micros], micros, convert)
+
+    def _as_number(self, text: str) -> Any:
+        if not _NUMBER.fullmatch(text) or ("," in text and self._column.decimal != ","):
+            return text
+        return float(text.replace(",", ".")) if "." in text or "," in text else int(text)
+
+    def _parsed(self, kind: type, values: list[Any]) -> list[Any]:
+        return cast_values(self._column, values, "time") if kind is str else self._guess(values)
+
+    def _numbers(self, numbers: list[Any]) -> list[Any]:
+        if self._table is None or not (hint := self._table.settings):
+            return self._guess(numbers)
+        if self._zone != "UTC" and not self._column.format.dates:
+            return [Refused(f"{n} may be a local time or UTC", hint) for n in numbers]
+        return [
+            Refused(f"{number} may be days, milliseconds or microseconds", hint)
+            if type(time) is Refused or (time is not None and time in _EARLY_1970)
+            else time
+            for number, time in zip(numbers, self._guess(numbers), strict=True)
+        ]
+
+    def _guess(self, numbers: list[Any]) -> list[Any]:
+        column, arrow = self._column, pa.int64() if type(numbers[0]) is int else pa.float64()
+        try:
+            array = pa.array(numbers, arrow).to_numpy()
+        except OverflowError:
+            array = np.array([number if abs(number) < 2**63 else 0 for number in numbers])
+        times = by_group(
+            self._forms(array), numbers, lambda _, group: cast_values(column, group, "time", arrow)
+        )
+        for start, stop in () if column.format.unit else _YEAR_9999:
+            for index in np.flatnonzero((array >= start) & (array < stop)):
+                times[index] = _FOREVER
+        return times
+
+    def _forms(self, array: npt.NDArray[Any]) -> list[int]:
+        """A key for each number. Numbers with equal keys are read alike, together or alone."""
+        whole = np.where((np.floor(array) == array) & (abs(array) < 1e18), array, 0).astype(
+            np.int64
+        )
+        keys = np.searchsorted(_SIZES, array, side="right")
+        digits = range(len(str(max(whole.min(), 0))), len(str(whole.max())) + 1)
+        for form in _FORMS:
+            if len(form.name) in digits:
+                keys = keys * 2 + form.read(whole)[1]
+        if self._column.format.dates in ORDERS:  # eight digits may also begin with the year
+            keys = np.where((whole >= 10**7) & (whole < 10**8), -whole, keys)
+        return list(keys.tolist())

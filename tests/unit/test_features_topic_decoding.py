@@ -1,0 +1,167 @@
+"""Messages are decoded by their schema, and those that do not fit say why."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from datetime import datetime
+from typing import Any
+
+import pytest
+from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroSerializer
+from confluent_kafka.schema_registry.json_schema import JSONSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+
+from tests.servers.schema_registry import SchemaRegistry
+from tests.topic_messages import avro_record, conversion, message, protobuf_class, serialized
+from tondo.features.errors import Unavailable
+from tondo.features.stream.screen import PROBLEM
+
+AT, HOUR = 1_735_689_600_000, 3_600_000_000
+SCHEMA = {"at": datetime, "id": int}
+GOOD, ROW = {"id": 1, "at": AT}, {"id": 1, "at": AT * 1_000}
+MILLIS = {"type": "long", "logicalType": "timestamp-millis"}
+
+
+@pytest.fixture
+def registry() -> Iterator[SchemaRegistry]:
+    """An empty registry."""
+    server = SchemaRegistry()
+    server.start()
+    yield server
+    server.kill()
+
+
+@pytest.fixture
+def client(registry: SchemaRegistry) -> SchemaRegistryClient:
+    """A producer's client of the registry."""
+    return SchemaRegistryClient({"url": registry.url})
+
+
+@pytest.mark.parametrize(
+    ("value", "reason", "kept"),
+    [
+        (b"nonsense", "cannot be read", {}),
+        (b"", "cannot be read", {}),
+        ([1], "not an object", {}),
+        (b"\0\0\0\0\7", "stream.registry_url", {}),
+        ({"id": "x", "at": AT}, "column 'id': 'x' is not int. Write", {"at": AT * 1_000}),
+        ({"id": 1}, "no at", {"id": 1}),
+        ({"id": 1, "at": 253_402_214_400_000}, "times=", {"id": 1}),
+    ],
+)
+def test_a_misfit_has_its_reason_and_readable_values(value: Any, reason: str, kept: Any) -> None:
+    """Its neighbours and tombstones are not affected."""
+    values = (value, GOOD, None, {"schema": None, "payload": None})
+    (misfit,), *others = conversion(SCHEMA)(list(map(message, values)))
+    assert reason in misfit.pop(PROBLEM)
+    assert (misfit, others) == (kept, [[ROW], [], []])
+
+
+def test_kafka_columns_ignore_the_unit_of_the_source() -> None:
+    """They are for topics without a time of their own."""
+    convert = conversion({"kafka.time": datetime, "kafka.key": str} | SCHEMA, times="ms")
+    assert convert([message(GOOD)]) == [[{"kafka.time": 7_000, "kafka.key": "k"} | ROW]]
+
+
+def test_unknown_schemas_are_misfits_until_registered(
+    registry: SchemaRegistry, client: Any
+) -> None:
+    """A stray message must not block its partition."""
+    convert = conversion(SCHEMA, registry.url)
+    strays = [message(data) for data in (b"\0\0\0\0\1\2\2", b"\0", b"\0" + b"\xff" * 5, b"\1" * 20)]
+    assert all(PROBLEM in row for (row,) in convert(strays))
+    client.register_schema("o", Schema(json.dumps(avro_record("O", id="int", at=MILLIS)), "AVRO"))
+    assert convert(strays[:1]) == [[{"id": 1, "at": 1_000}]]
+    assert "left over" in convert([message(b"\0\0\0\0\1\2\2\2")])[0][0][PROBLEM]
+
+
+@pytest.mark.parametrize("status", [200, 401, 403, 404, 429, 500, 503])
+def test_registry_errors_are_not_blamed_on_messages(registry: SchemaRegistry, status: int) -> None:
+    """With 200 and 404, the server is not a registry."""
+    registry.fail_with(status)
+    with pytest.raises(Unavailable, match="registry_user" if status in (401, 403) else "_url"):
+        conversion(SCHEMA, registry.url)([message(b"\0\0\0\0\1")])
+
+
+def test_avro_may_be_a_union_of_references(registry: SchemaRegistry, client: Any) -> None:
+    """Each branch has its own unit."""
+    for name, at in (("A", MILLIS), ("B", {"type": "long", "logicalType": "timestamp-nanos"})):
+        schema = Schema(json.dumps(avro_record(name, id="int", at=at)), "AVRO")
+        client.register_schema(f"shop/{name}", schema)
+    references = [SchemaReference(name, f"shop/{name}", 1) for name in "AB"]
+    client.register_schema("o", Schema('["A", "B"]', "AVRO", references))
+    messages = [message(b"\0\0\0\0\3" + branch + b"\2\1") for branch in (b"\0", b"\2")]
+    assert [row["at"] for (row,) in conversion(SCHEMA, registry.url)(messages)] == [-1_000, -1]
+
+
+def test_avro_times_can_be_numbers_or_text(registry: SchemaRegistry, client: Any) -> None:
+    """Without a zone, dates are in UTC. An invalid value that is not read does no harm."""
+    day = {"type": "int", "logicalType": "date"}
+    schema = avro_record("O", at=day, number=MILLIS, text=day, unread=day, data="bytes")
+    value = {"at": 1, "number": 5, "text": 1, "unread": 2**31 - 1, "data": b"\xff"}
+    convert = conversion({"at": datetime, "number": int, "text": str, "data": str}, registry.url)
+    assert convert([serialized(AvroSerializer(client, json.dumps(schema)), value)]) == [
+        [{"at": 24 * HOUR, "number": 5, "text": "1970-01-02T00:00:00Z", "data": "/w=="}]
+    ]
+
+
+def test_protobuf_types_are_read_whole_or_by_field(registry: SchemaRegistry, client: Any) -> None:
+    """Timestamps and 64-bit integers can be text, too."""
+    kind = protobuf_class(
+        "decoding.Known", id="uint64", at="google.protobuf.Timestamp", price="google.type.Money",
+        count="google.protobuf.Int64Value", share="float", wait="google.protobuf.Duration",
+    )  # fmt: skip
+    value = kind(
+        id=2**64 - 1, at={"nanos": 10**8}, price={"units": -1, "nanos": -5 * 10**8},
+        count={"value": 0}, share=0.1, wait={"seconds": 3},
+    )  # fmt: skip
+    expected = {
+        "id": str(2**64 - 1), "at": "1970-01-01T00:00:00.100Z", "price": -1.5, "price.units": -1,
+        "count": 0, "share": 0.1, "wait": "3s",
+    }  # fmt: skip
+    schema = {"kafka.time": datetime} | {name: type(v) for name, v in expected.items()}
+    rows = conversion(schema, registry.url)([serialized(ProtobufSerializer(kind, client), value)])
+    assert rows == [[{"kafka.time": 7_000} | expected]]
+
+
+@pytest.mark.parametrize("label", ["", "optional"])
+def test_debezium_in_protobuf(registry: SchemaRegistry, client: Any, label: str) -> None:
+    """The row's type is imported from a folder. A zero is refused if it may stand for NULL."""
+    row = f"changes{label}.Value"
+    protobuf_class(row, id=f"{label} int32", at="google.protobuf.Timestamp", day="int32")
+    kind = protobuf_class(
+        f"changes{label}.Envelope", before=row, after=row, source="google.protobuf.Empty",
+        op="string", ts_ms=f"{label} int64",
+    )  # fmt: skip
+    image = {"id": 1, "at": {"seconds": AT // 1_000}, "day": 20_000}
+    changes = kind(op="c", after=image), kind(op="d", before=image), kind(op="c", after=image)
+    changes[2].after.id = 0
+    messages = [serialized(ProtobufSerializer(kind, client), change) for change in changes]
+    convert = conversion(SCHEMA | {"was": bool}, registry.url, before_image="was", times="CET")
+    *rows, (zero,) = convert(messages)
+    assert rows == [[{"id": 1, "at": AT * 1_000 - HOUR, "was": was}] for was in (False, True)]
+    assert zero["id"] == 0 if label else "optional.for.nullables" in zero[PROBLEM]
+    ((day,),) = conversion({"day": datetime}, registry.url)(messages[:1])
+    assert "time.precision.mode" in day[PROBLEM]
+
+
+def test_debezium_in_avro(registry: SchemaRegistry, client: Any) -> None:
+    """The new row refers to the type of the old one by name."""
+    at = {"type": "long", "connect.name": "io.debezium.time.MicroTimestamp"}
+    row = avro_record("Value", at=at, x=avro_record("Number", scale="int", value="bytes"))
+    schema = avro_record("Envelope", before=["null", row], after=["null", "Value"], op="string")
+    change = {"op": "c", "before": None, "after": {"at": 5, "x": {"scale": 1, "value": b"\xff"}}}
+    convert = conversion({"at": datetime, "x": float}, registry.url, times="CET")
+    rows = convert([serialized(AvroSerializer(client, json.dumps(schema)), change)])
+    assert rows == [[{"at": 5 - HOUR, "x": -0.1}]]
+
+
+def test_json_schema_of_kafka_connect(registry: SchemaRegistry, client: Any) -> None:
+    """Its titles name the logical types."""
+    day = {"type": "integer", "title": "io.debezium.time.Date", "connect.type": "int32"}
+    at = {"connect.index": 0, "oneOf": [{"type": "null"}, day]}
+    write = JSONSerializer(json.dumps({"title": "O", "properties": {"at": at}}), client)
+    rows = conversion({"at": datetime}, registry.url)([serialized(write, {"at": -1})])
+    assert rows == [[{"at": -24 * HOUR}]]
