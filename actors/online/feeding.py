@@ -1,80 +1,124 @@
-"""Feeds a stream's partition from a topic that others write, in a thread of its own."""
+"""Runs the feed of a stream's partition in a thread, and takes commands between its steps."""
 
 from __future__ import annotations
 
 import logging
 import threading
 import traceback
-from collections.abc import Callable
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any
 
-from tondo.features.errors import Unavailable
+from tondo.features.errors import BadInput, TondoError, Unavailable
 from tondo.features.sources import Source
 
 if TYPE_CHECKING:
     from tondo.features.stream.topics.feed import TopicFeed
 
 OpenFeed = Callable[[Source], "TopicFeed"]
-_PAUSE_S, _PATIENCE_S = 1.0, 30.0
+_PAUSE_S, _STOPPED_S = 1.0, 10.0
 _log = logging.getLogger("tondo.stream")
 
 
 class Feeding:
-    """Copies messages for as long as it is open, if the source has a topic.
+    """Copies messages until it is closed, and opens the feed again after an error.
 
-    ``wake`` is called when there are new events. After an error, which ``failing`` then has, it
-    opens the feed again.
+    ``wake`` is called when there are new events.
     """
 
-    def __init__(self, name: str, open_feed: OpenFeed, wake: Callable[[], None]) -> None:
-        self._name, self._open, self._wake = name, open_feed, wake
-        self._stop = threading.Event()
-        self._thread: threading.Thread | None = None
+    def __init__(
+        self, name: str, open_feed: OpenFeed, source: Source, wake: Callable[[], object]
+    ) -> None:
+        self._name, self._open, self._source, self._wake = name, open_feed, source, wake
         self._feed: TopicFeed | None = None
-        self.failing = ""
+        self._lock, self._turn = threading.Lock(), threading.Lock()
+        self._retry = threading.Event()
+        self._is_closed = False
+        self._report: dict[str, Any] = {}
+        self._failing = ""
+        threading.Thread(target=self._run, name=f"{name}:topic", daemon=True).start()
+
+    def report(self) -> dict[str, Any]:
+        """The feed's latest report, and the error that it is ``failing`` with."""
+        return {**self._report, "failing": self._failing}
 
     def settle(self) -> None:
         """Waits until no event that is older than this call can still come. Raises Unavailable."""
-        feed = self._feed
-        if feed is None:
-            raise Unavailable("the topic is not read at the moment", "See why: tondo status")
-        feed.settle()
+        with self._opened() as feed:
+            feed.settle()
+
+    def replay(self, first: int) -> dict[str, Any]:
+        """See ``TopicFeed.replay``."""
+        with self._opened() as feed:
+            return feed.replay(first)
+
+    def resume(self, start: str, dry_run: bool) -> list[str]:
+        """See ``TopicFeed.resume``."""
+        with self._opened() as feed:
+            actions = feed.resume(start, dry_run=dry_run)
+        self._retry.set()
+        return actions
 
     def restart(self, source: Source) -> None:
-        """Starts again with the current definition of the source."""
-        self.close()
-        if source.topic is not None:
-            self._stop = threading.Event()
-            self._thread = threading.Thread(
-                target=self._run, args=(source, self._stop), name=f"{self._name}:topic", daemon=True
-            )
-            self._thread.start()
+        """Continues with another definition of the source."""
+        with self._between_steps():
+            self._source = source
+            self._close_feed()
+        self._retry.set()
 
     def close(self) -> None:
         """Ends after the step in progress, and lets others append to the log."""
-        self._stop.set()
-        if self._thread is not None:
-            self._thread.join(_PATIENCE_S)
-        self._thread, self.failing = None, ""
+        self._is_closed = True
+        self.restart(self._source)
 
-    def _run(self, source: Source, stop: threading.Event) -> None:
-        while not stop.is_set():
-            try:
-                self._copy(source, stop)
-            except Exception as error:
-                message = "".join(traceback.format_exception_only(error)).strip()
-                if message != self.failing:
-                    _log.error("%s: %s cannot be copied", self._name, source.topic, exc_info=error)
-                self.failing = message
-                stop.wait(_PAUSE_S)
-
-    def _copy(self, source: Source, stop: threading.Event) -> None:
-        self._feed = feed = self._open(source)
+    @contextmanager
+    def _between_steps(self) -> Iterator[None]:
+        with self._turn:  # locks are not fair, so the next step would otherwise overtake a command
+            self._lock.acquire()
         try:
-            while not stop.is_set():
-                if feed.step():
-                    self._wake()
-                self.failing = ""
+            yield
         finally:
-            self._feed = None
-            feed.close()
+            self._lock.release()
+
+    @contextmanager
+    def _opened(self) -> Iterator[TopicFeed]:
+        with self._between_steps():
+            if self._is_closed:
+                raise Unavailable(f"{self._name} is stopping", "Try again.")
+            feed = self._feed = self._feed or self._open(self._source)
+            try:
+                yield feed
+            except Exception:
+                self._close_feed()
+                raise
+            finally:
+                self._report = feed.report() or self._report
+
+    def _close_feed(self) -> None:
+        feed, self._feed = self._feed, None
+        if feed is not None:
+            with suppress(Unavailable):
+                feed.close()
+
+    def _run(self) -> None:
+        while not self._is_closed:
+            self._retry.clear()
+            try:
+                with self._opened() as feed:
+                    if feed.step():
+                        self._wake()
+                    # A new connection may take several steps to reach the message that stops it.
+                    if feed.is_reading:
+                        self._failing = ""
+            except Exception as error:
+                text = _one_line(error)
+                if text != self._failing and not self._is_closed:
+                    _log.error("%s: the topic cannot be copied", self._name, exc_info=error)
+                self._failing = text
+                self._retry.wait(_STOPPED_S if isinstance(error, BadInput) else _PAUSE_S)
+
+
+def _one_line(error: Exception) -> str:
+    if isinstance(error, TondoError):
+        return " ".join(f"{error.what.rstrip('.')}. {error.hint}".split())
+    return " ".join("".join(traceback.format_exception_only(error)).split())

@@ -22,7 +22,8 @@ import ray
 from ray.util import metrics
 
 from tondo.actors.detached import detached, on_node
-from tondo.actors.online.feeding import Feeding, OpenFeed
+from tondo.actors.online.feeding import OpenFeed
+from tondo.actors.online.topic_copier import CopierClient
 from tondo.features.clock import Clock, SystemClock
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
@@ -128,9 +129,9 @@ class StreamHealth:
             self._set("lag_seconds", max(0.0, (now - stats["oldest"]) / SECOND))
         self.latest["offset"] = stats["offset"]
 
-    def see_backlog(self, events: int, now: int) -> None:
+    def see_backlog(self, events: int, now: int, *, is_cut_off: bool = False) -> None:
         """Updates the number of events that were not read at ``now``."""
-        if not events:
+        if not (events or is_cut_off):
             self._caught_up = now
         self._set("backlog_events", events)
 
@@ -177,7 +178,8 @@ class StreamWorker:
         self._pace = Pace(flush_s / 4)
         self._health = StreamHealth(name, self._clock.now())
         self._traced = TracedEvents(name, traces)
-        self._feeding = Feeding(name, open_feed, self.wake)
+        self._topic = CopierClient(name, open_feed)
+        self._is_cut_off = False
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._copier = threading.Thread(target=self._copy_at_intervals, name=name, daemon=True)
         self._thread.start()
@@ -198,8 +200,27 @@ class StreamWorker:
     def settled(self) -> int:
         """A time (UTC µs) before which no more messages of a topic will be appended."""
         now = self._clock.now()
-        self._feeding.settle()
+        with self._lock:
+            self._opened()
+        self._topic.call("settle")
         return now
+
+    def replay(self) -> dict[str, Any]:
+        """Turns the dead letters that fit the current source into events, and lands them."""
+        self.refresh()
+        return self._replay(0)
+
+    def resume(self, start: str, dry_run: bool = False) -> list[str]:
+        """Lets a stopped topic continue at ``start``, and says what that did."""
+        with self._lock:
+            self._opened()
+        return list(self._topic.call("resume", start, dry_run))
+
+    def refresh(self) -> None:
+        """Reloads the definitions, after landing what was judged by the previous ones."""
+        with self._lock:
+            self._attempt(self._land)
+            self.reload()
 
     def start_head(self, version: Mapping[str, Any]) -> dict[str, Any]:
         """Fills the head of a version, given as data. Reloads definitions if the view is new."""
@@ -261,7 +282,7 @@ class StreamWorker:
         """
         self._stop.set()
         self._wake.set()
-        self._feeding.close()
+        self._topic.close()
         for thread in (self._thread, self._copier):
             thread.join(timeout=_PATIENCE)
         self._attempt(self._copy)
@@ -279,18 +300,36 @@ class StreamWorker:
                 raise Unavailable(f"{self._thread.name} is moving to another node", "Try again.")
             self._processor = self._build()
             self._health.begin(self._processor.stats())
-            self._feeding.restart(self._processor.source)
+            self._topic.follow(self._processor.source)
         return self._processor
 
     def _run(self) -> None:
         while not self._stop.is_set():
             self._wake.clear()
+            topic_problem = self._watch_topic()
             failing = self._attempt(self._read_on)
             if time.monotonic() - self._landed_at >= self._land_s:
                 failing = self._attempt(self.land) or failing
-            self._health.beat(failing or self._feeding.failing, self._clock.now())
+            self._health.beat(failing or topic_problem, self._clock.now())
             # Half of the time that an event may wait. The other half is for reading and flushing.
             self._wake.wait(self._flush_s / 2)
+
+    def _watch_topic(self) -> str:
+        """Publishes the counts of the topic, if there is one. Returns what is wrong with it."""
+        report = self._topic.poll()
+        failing, first = report.pop("failing", ""), report.pop("replay_from", None)
+        self._is_cut_off = bool(failing)
+        if report:
+            self._health.latest["topic"] = report
+        if first is not None and not failing:
+            return self._attempt(lambda: self._replay(first))
+        return str(failing)
+
+    def _replay(self, first: int) -> dict[str, Any]:
+        self.land()  # dead letters are replayed from the lake
+        result = dict(self._topic.call("replay", first))
+        self.land()
+        return result
 
     def _copy_at_intervals(self) -> None:
         while not self._stop.wait(self._snapshot_s):
@@ -325,9 +364,11 @@ class StreamWorker:
                 processor, now = self._opened(), self._clock.now()
                 is_behind = processor.step(before=self._before(processor, now)) > 0
                 if self._pace.is_due(is_behind):
-                    processor.flush(None if is_behind else self._heard_until(now))
+                    is_current = not (is_behind or self._is_cut_off)
+                    processor.flush(self._heard_until(now) if is_current else None)
                     self._updated_stats(processor)
-                self._health.see_backlog(processor.backlog() if is_behind else 0, now)
+                backlog = processor.backlog() if is_behind else 0
+                self._health.see_backlog(backlog, now, is_cut_off=self._is_cut_off)
 
     def _before(self, processor: StreamProcessor, now: int) -> int:
         """The time (UTC µs) from which on events have to wait for another step."""

@@ -1,7 +1,7 @@
 """Benchmarks a stream worker on one core, with five aggregations over a full day.
 
 ``json`` reads events in JSON from the log into the online store and the checkpoint, block by block
-like the worker. ``topic`` does the same while another thread copies the events into the log, from
+like the worker. ``topic`` does the same while another process copies the events into the log, from
 messages in JSON or Avro that a consumer of Kafka has already fetched. ``arrow`` does it without log
 and parsing, for events that are columns already. ``freshness`` is the time from an event's due time
 to the flush that makes it readable, at half the target rate. The log is Kafka if the settings
@@ -14,9 +14,12 @@ import gc
 import tempfile
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
+from functools import partial
+from multiprocessing import get_context
+from multiprocessing.synchronize import Barrier
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -27,7 +30,8 @@ import pyarrow as pa
 
 from tondo.app.bench.report import Json, Measured, checked_size, measured, report
 from tondo.app.bench.synthetic_payments import SEED, SOURCE, TOPIC, VIEW, Payments, Rows
-from tondo.app.bench.synthetic_topic import Encode, Messages, PaymentsRegistry, encoders
+from tondo.app.bench.synthetic_topic import Messages, PaymentsRegistry, encoders
+from tondo.app.errors import Unavailable
 from tondo.app.platform.compose import Platform, kafka_log
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.shares import shares
@@ -54,7 +58,8 @@ EVENTS = 200_000
 ENTITIES = 1_000
 RATE = 10_000
 """Events/s for the freshness measurement: half of a worker's target of 20,000."""
-_BATCH_S = 0.02
+_BATCH_S, _START_S = 0.02, 300
+OpenLog = Callable[[], Any]
 
 
 def run(platform: Platform, size: int | None = None) -> Json:
@@ -63,12 +68,12 @@ def run(platform: Platform, size: int | None = None) -> Json:
     payments = Payments(SystemClock(), min(ENTITIES, events // 10))
     with tempfile.TemporaryDirectory() as folder, ExitStack() as opened:
         root, pause_s = Path(folder), platform.settings.stream.flush_s / 2
-        log_kind, log = opened.enter_context(_log(platform, root))
+        log_kind, log, open_log = opened.enter_context(_log(platform, root))
         worker = Worker(root / "json", log, payments, pause_s)
         from_json = worker.catch_up(payments.rows(events))
         topics = {
-            name: worker.follow(payments.rows(events), encode).seconds
-            for name, encode in encoders().items()
+            name: worker.follow(payments.rows(events), name, open_log).seconds
+            for name in encoders()
         }
         delays_ms = worker.freshness(payments, min(events, 5 * RATE))
         cells, state = worker.sizes()
@@ -144,25 +149,27 @@ class Worker:
             self._log.append(0, rows[start : start + BLOCK])
         return measured(self._read_all)[1]
 
-    def follow(self, rows: Rows, encode: Encode) -> Measured:
-        """The time until the messages of a topic are online, which a thread copies meanwhile."""
-        messages = Messages(rows, encode)
-        conversion = Conversion(TOPIC, decoder(PaymentsRegistry()))
-        end = self._log.end(0) + len(rows)
-        feed = TopicFeed(
-            self._log, 0, messages, conversion, History(TOPIC, 0, MemoryLake(), SystemClock())
-        )
-
-        def copy() -> None:
-            while messages.rest:
-                feed.step()
+    def follow(self, rows: Rows, format: str, open_log: OpenLog) -> Measured:
+        """The time until the messages of a topic are online, while another process copies them."""
+        log: Any = self._log
+        end, context = log.end(0) + len(rows), get_context("spawn")
+        log.close()  # so that the other process can append
+        ready = context.Barrier(2, timeout=_START_S)
+        copier = context.Process(target=_copy, args=(rows, format, open_log, ready), daemon=True)
+        copier.start()
+        ready.wait()
 
         def read() -> None:
-            threading.Thread(target=copy, daemon=True).start()
-            while self._processor.offset < end:
+            while self._processor.offset < end and not copier.exitcode:
                 self._read_all()
+                time.sleep(0.001)
 
-        return measured(read)[1]
+        result = measured(read)[1]
+        copier.join()
+        if copier.exitcode:
+            raise Unavailable("the process that copies the topic failed", "See its error above.")
+        self._read_all()
+        return result
 
     def freshness(self, payments: Payments, events: int) -> list[float]:
         """The milliseconds until each batch of an open loop is readable."""
@@ -211,6 +218,20 @@ class Worker:
             is_behind = self._processor.step() > 0
             if pace.is_due(is_behind):
                 self._processor.flush()
+
+
+def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
+    """Copies the rows as messages, as a worker's TopicCopier does."""
+    messages, log = Messages(rows, encoders()[format]), open_log()
+    conversion = Conversion(TOPIC, decoder(PaymentsRegistry()))
+    conversion(Messages(rows[:1], encoders()[format]).read(1, 0))  # imports what it needs
+    log.append(0, rows[:1])  # hides the position of an earlier run
+    history = History(TOPIC, 0, MemoryLake(), SystemClock())
+    gc.set_threshold(ALLOCATIONS)
+    with closing(TopicFeed(log, 0, messages, conversion, history)) as feed:
+        ready.wait()
+        while messages.rest:
+            feed.step()
 
 
 def _arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> Measured:
@@ -268,15 +289,17 @@ def _store(folder: Path, version: Version) -> LmdbStore:
 
 
 @contextmanager
-def _log(platform: Platform, root: Path) -> Iterator[tuple[str, EventLog]]:
+def _log(platform: Platform, root: Path) -> Iterator[tuple[str, EventLog, OpenLog]]:
     """A temporary log with one partition."""
     settings = platform.settings.stream
     if settings.log != "kafka":
-        with EmbeddedLog(root / "log", 1, SystemClock()) as log:
-            yield "embedded (for Kafka: TONDO_STREAM_LOG=kafka)", log
+        open_log: OpenLog = partial(EmbeddedLog, root / "log", 1, SystemClock())
+        with open_log() as log:
+            yield "embedded (for Kafka: TONDO_STREAM_LOG=kafka)", log, open_log
         return
-    kafka: Any = kafka_log(settings, f"bench-{uuid4().hex[:12]}", 1, SystemClock())
+    open_log = partial(kafka_log, settings, f"bench-{uuid4().hex[:12]}", 1, SystemClock())
+    kafka: Any = open_log()
     try:
-        yield "kafka", kafka
+        yield "kafka", kafka, open_log
     finally:
         kafka.remove()

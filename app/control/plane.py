@@ -199,6 +199,7 @@ class ControlPlane:
     def _actions(self) -> tuple[Action, ...]:
         stored = self.catalog.list("Deployment")
         library, services = self._definitions()
+        self.world.refresh_streams(library.sources())
         projects = projects_in(s.resource for s in self.catalog.list("Project"))
         deployments = tuple(_deployment(each, projects, self.spent) for each in stored)
         observed = self._observed(stored, deployments)

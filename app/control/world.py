@@ -9,6 +9,7 @@ from typing import Protocol
 from tondo.app.control.dedicated_replicas import Stage, Work
 from tondo.app.control.progress import Candidate, Replica, Slot, Verdict
 from tondo.app.errors import Unavailable
+from tondo.features.sources import Source
 from tondo.serving.arms.evidence import Tally
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own
 from tondo.serving.models.desired import DesiredState
@@ -34,6 +35,10 @@ class World(Protocol):
 
     def crowded(self) -> frozenset[str]:
         """Running actors that should be restarted on another node."""
+        ...
+
+    def refresh_streams(self, sources: Sequence[Source]) -> None:
+        """Makes stream workers reload those of the sources that have changed."""
         ...
 
     def apart(self) -> frozenset[str]:
@@ -142,6 +147,9 @@ class MemoryWorld(World):
 
     def crowded(self) -> frozenset[str]:
         return frozenset(self.misplaced & self.running)
+
+    def refresh_streams(self, sources: Sequence[Source]) -> None:
+        """Does nothing, as its actors have no definitions."""
 
     def apart(self) -> frozenset[str]:
         return frozenset(self.others)

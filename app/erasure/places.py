@@ -23,6 +23,7 @@ from tondo.app.erasure import feature_values
 from tondo.app.erasure.copies import SERVED
 from tondo.app.erasure.keyless_rows import keyless_rows
 from tondo.app.erasure.lineage import Verdict
+from tondo.app.erasure.raw_messages import in_stored_messages
 from tondo.app.erasure.scope import Scope, online_views
 from tondo.app.erasure.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
@@ -42,6 +43,7 @@ from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE
 from tondo.features.stream.ids import SPACE as IDS
 from tondo.features.stream.joins import has_ids
+from tondo.features.stream.message_letters import RAW, VALUE
 from tondo.features.stream.snapshots import Snapshots
 from tondo.features.subject import Subject
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
@@ -100,6 +102,8 @@ def tables(survey: Survey) -> Iterator[Place]:
         subject = scope.subject.within(verdict.erased)
         columns = list(dict.fromkeys(c for way in subject.ways(schema) for c in way))
         events = [each for each in survey.events if name in each.tables and each.rows]
+        if subject.columns and VALUE in schema.names:
+            columns += RAW
         if columns or events:
             columns += [PARTITION, OFFSET] if events else []
             erased = _table(lake, name, columns, _stored(subject, events), verdict)
@@ -338,6 +342,8 @@ def _stored(subject: Subject, events: list[SubjectEvents]) -> Matcher:
 
     def matches(rows: pa.Table) -> Any:
         matching = subject.rows_of(rows)
+        if VALUE in rows.column_names:
+            matching = pc.or_(matching, in_stored_messages(subject, rows))
         for one in events:
             for partition, offsets in one.offsets.items():
                 here = pc.equal(rows.column(PARTITION), partition)

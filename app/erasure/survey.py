@@ -18,6 +18,7 @@ import pyarrow.compute as pc
 
 from tondo.app.erasure.feature_values import in_cells
 from tondo.app.erasure.inventory import Columns
+from tondo.app.erasure.raw_messages import is_in_logged_message
 from tondo.app.erasure.scope import Scope
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform
@@ -270,7 +271,11 @@ def _events_in(log: Any, source: Source, subject: Subject) -> SubjectEvents:
         offset = first[partition] = first_kept(log, partition)
         events = []
         while batch := log.read(partition, offset, _EVENTS):
-            events += [event for event in batch if subject.is_in(event.row)]
+            events += [
+                event
+                for event in batch
+                if subject.is_in(event.row) or is_in_logged_message(subject, event.row)
+            ]
             offset = batch[-1].offset + 1
         offsets[partition] = frozenset(event.offset for event in events)
         rows += [event.row for event in events]

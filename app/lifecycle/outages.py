@@ -115,7 +115,11 @@ class Outages:
         # A worker that was stopped, as for a move to another node, starts anew.
         self._answered = (self._answered & running) | health.keys()
         self._silent_since = {n: self._silent_since.get(n, now) for n in names if n not in health}
-        problems = {name: str(each["failing"]) for name, each in health.items() if each["failing"]}
+        problems = {
+            name: str(problem)
+            for name, each in health.items()
+            if (problem := each["failing"] or each.get("topic", {}).get("gap"))
+        }
         streams: dict[str, str | Unknown] = {}
         for name, since in self._silent_since.items():
             if now - since <= (_SILENT if name in self._answered else _STARTING):

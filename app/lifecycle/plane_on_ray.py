@@ -62,6 +62,7 @@ from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineReads
+from tondo.features.sources import Source
 from tondo.serving import on_ray as predictors
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own, Whose
 from tondo.serving.front_door.on_ray import publish_deployed
@@ -291,6 +292,10 @@ class RayWorld:
     def crowded(self) -> frozenset[str]:
         """Actors that belong on another node."""
         return self._workers.crowded(self.actors())
+
+    def refresh_streams(self, sources: Sequence[Source]) -> None:
+        """Makes stream workers reload those of the sources that have changed."""
+        self._workers.refresh(sources)
 
     def apart(self) -> frozenset[str]:
         """The addresses of the nodes with disks of their own."""

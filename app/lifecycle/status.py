@@ -273,11 +273,22 @@ def _partition(health: Mapping[str, Any] | None) -> str:
         parts.append(f"online after {health['lag_seconds']:.1f} s")
     if health["quarantined_events"]:
         parts.append(f"{health['quarantined_events']:,} quarantined, see its dead letters")
+    if "topic" in health:
+        parts += filter(None, [_message_counts(health["topic"]), health["topic"]["gap"]])
     if health["failing"]:
         parts.append(
             f"failing for {health['behind_seconds']:.0f} s: {health['failing'].splitlines()[0]}"
         )
     return "; ".join(parts)
+
+
+def _message_counts(topic: Mapping[str, Any]) -> str:
+    text = (
+        f"{topic['messages']:,} messages = {topic['events']:,} events + {topic['tombstones']:,} "
+        f"tombstones + {topic['dead_letters']:,} dead letters"
+    )
+    others = [f"{topic[name]:,} {name}" for name in ("replayed", "unread") if topic[name]]
+    return f"{text} ({', '.join(others)})" if others else text
 
 
 def _leaving(platform: Platform, stored: tuple[Stored, ...]) -> list[Row]:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import fcntl
+from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, BinaryIO
 
-from tondo.app.errors import BadInput
+from tondo.app.errors import BadInput, Unavailable
 from tondo.app.platform.compose import kafka_topic, platform_at
 from tondo.app.platform.settings import StreamSettings
+from tondo.features.durations import SECOND
 from tondo.features.sources import Source
 from tondo.features.stream.topics.place import topic_place
 
@@ -28,8 +31,32 @@ def open_feed(home: str, partition: int, source: Source) -> TopicFeed:
     conversion = Conversion(source, decoder(_registry(settings)))
     log = platform.event_log(str(source.stream), source.partitions)
     reader = kafka_topic(settings, place, f"{settings.log_prefix}{source.stream}")
-    history = History(source, partition, platform.lake(), platform.clock)
+    tolerance = platform.settings.lake.future_tolerance_s * SECOND
+    history = History(source, partition, platform.lake(), platform.clock, tolerance)
     return TopicFeed(log, partition, reader, conversion, history)
+
+
+def open_only_feed(home: str, partition: int, source: Source) -> TopicFeed:
+    """Like ``open_feed``, once the partition's previous copier on this machine has ended.
+
+    That may outlive its worker for a moment. Raises Unavailable until then.
+    """
+    _lock_until_exit(platform_at(Path(home)).home.run / "feeds" / f"{source.stream}.{partition}")
+    return open_feed(home, partition, source)
+
+
+@cache
+def _lock_until_exit(path: Path) -> BinaryIO:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    file = path.open("ab")
+    try:
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        file.close()
+        raise Unavailable(
+            "the previous copier of the topic is still running", "Try again."
+        ) from None
+    return file
 
 
 def _registry(settings: StreamSettings) -> Registry | None:

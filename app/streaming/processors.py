@@ -20,7 +20,7 @@ from tondo.app.platform.client import ActorControl
 from tondo.app.platform.cluster import NAMESPACE
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.settings import lacking_for_nodes
-from tondo.app.streaming.feeds import open_feed
+from tondo.app.streaming.feeds import open_only_feed
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
@@ -160,7 +160,7 @@ def start_worker(
     return start_stream_worker(
         stream_actor(stream, partition),
         partial(build_processor, str(platform.home.root), stream, partition),
-        partial(open_feed, str(platform.home.root), partition),
+        partial(open_only_feed, str(platform.home.root), partition),
         intervals={
             "flush_s": settings.flush_s,
             "land_s": settings.land_s,

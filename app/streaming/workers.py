@@ -6,19 +6,21 @@ head often is: as long as it is lost, no actor is restarted.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Any
 
 import ray
 
 from tondo.app.control.placement import crowded, emptiest
-from tondo.app.control.plane import EVENTS, STREAM, stream_actor
+from tondo.app.control.plane import EVENTS, STREAM, stream_actor, stream_actors
 from tondo.app.platform.cluster import NAMESPACE, actor_names
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import lacking_for_nodes
 from tondo.app.streaming.processors import start_worker
 from tondo.features.ray_internals import is_selected
+from tondo.features.serial import to_data
+from tondo.features.sources import Source
 from tondo.serving.capacity.node_pools import FOR_SERVING
 
 _ANSWER_SECONDS = 2.0
@@ -40,6 +42,16 @@ class StreamWorkers:
     def __init__(self, platform: Platform) -> None:
         self._platform = platform
         self._places: dict[str, str] = {}
+        self._sources: dict[str, object] = {}
+
+    def refresh(self, sources: Iterable[Source]) -> None:
+        """Tells the workers of topics whose source has changed to reload it."""
+        current = {n: to_data(s) for s in sources if s.topic for n in stream_actors(s)}
+        for name in current.keys() | self._sources.keys():
+            if current.get(name) != self._sources.get(name):
+                with suppress(ValueError):  # one that starts later reads the current source
+                    ray.get_actor(name, namespace=NAMESPACE).refresh.remote()
+        self._sources = dict(current)
 
     def crowded(self, names: Collection[str]) -> frozenset[str]:
         """The running workers, and the event writer, that should restart on another node."""

@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.errors import usage
-from tondo.app.surface import discovery, preview
+from tondo.app.surface import discovery, preview, topics
 from tondo.app.surface.discovery import ProjectOption
 from tondo.app.surface.load_remarks import left_out_remarks
 from tondo.app.surface.next_hint import show_next
@@ -34,6 +34,8 @@ app = typer.Typer(help="Find, load, materialize and read features.", no_args_is_
 discovery.register(app)
 preview.register(app)
 app.command()(stats)
+app.command()(topics.replay)
+app.command()(topics.resume)
 
 
 @app.command()

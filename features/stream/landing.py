@@ -16,10 +16,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.offline.ingest import dead_letter_table
 from tondo.features.offline.lake import MARK, OFFSET, Lake, TableSpec, source_table
 from tondo.features.sources import Source
 from tondo.features.stream.conflicts import ConflictFinder
+from tondo.features.stream.message_letters import letter_table
 from tondo.features.stream.screen import Block
 
 BLOCK = 10_000
@@ -64,7 +64,7 @@ class Lander:
     ) -> None:
         self._lake = lake
         self._rows = source_table(source)
-        self._letters = dead_letter_table(source)
+        self._letters = letter_table(source)
         self._place = f"{source.stream}/{partition}"
         self._mark = _mark_of(source, partition)
         self._judge = judge

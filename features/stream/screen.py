@@ -25,6 +25,7 @@ from tondo.features.offline.ingest import FILE, REASON
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.sources import Source, too_early
 from tondo.features.stream.log import NO_ROW, Event
+from tondo.features.stream.message_letters import MESSAGE, with_messages
 
 OUTCOMES = ("accepted", "late", "malformed", "refused", "duplicates", "erased")
 """The possible outcomes of an event; each event that is read has exactly one."""
@@ -48,6 +49,7 @@ class Block:
     indexes into OUTCOMES, ``reasons`` are by row. ``end`` is the offset after the last event,
     ``newest`` is when it was appended, UTC µs. ``ids`` are digests of event ids; None if unknown.
     ``originals`` has, for the row of each duplicate, the offset of the first event with its id.
+    ``messages`` has what dead letters keep of their messages, by row; None without a topic.
     """
 
     events: pa.Table
@@ -57,6 +59,7 @@ class Block:
     newest: int
     ids: Sequence[bytes | None] | None = None
     originals: Mapping[int, int] = field(default_factory=dict)
+    messages: Mapping[int, Mapping[str, Any]] | None = None
 
     @property
     def accepted(self) -> pa.Table:
@@ -81,7 +84,10 @@ class Block:
         rows = np.flatnonzero(dead).tolist()
         reasons = [conflicts.get(row) or self.reasons[row] for row in rows]
         letters = self._of(dead).append_column(REASON, pa.array(reasons, pa.string()))
-        return letters.append_column(FILE, pa.repeat(stream, letters.num_rows))
+        letters = letters.append_column(FILE, pa.repeat(stream, letters.num_rows))
+        if self.messages is None:
+            return letters
+        return with_messages(letters, [self.messages.get(row, {}) for row in rows])
 
     def counts(self) -> dict[str, int]:
         """The number of events by outcome."""
@@ -96,6 +102,8 @@ POSITIONS = "__positions"
 """The column of the rows between events that say how far another log was read."""
 PROBLEM = "__problem"
 """The column of rows in the log that says why a message of another log is no event."""
+OUTCOME = "__outcome"
+"""The outcome of a row with a PROBLEM that is not malformed, but late or refused."""
 
 
 class Screen:
@@ -137,13 +145,22 @@ class Screen:
         outcomes = self._judged(columns, appended, reasons)
         outcomes[[row for row, event in enumerate(events) if event.row is NO_ROW]] = ERASED
         outcomes[[row for row, event in enumerate(events) if POSITIONS in event.row]] = _NO_EVENT
+        messages = {row: rows[row][MESSAGE] for row in reasons if MESSAGE in rows[row]}
+        outcomes[[*messages]] = [rows[row].get(OUTCOME, MALFORMED) for row in messages]
         refused = outcomes == REFUSED
         available = columns[self._source.available_at]
         columns[self._source.available_at] = _available(available, appended, refused)
         columns[PARTITION] = pa.repeat(pa.scalar(self._partition, pa.int32()), len(events))
         columns[OFFSET] = pa.array([event.offset for event in events], pa.int64())
         last = events[-1]
-        return Block(pa.table(columns), outcomes, reasons, last.offset + 1, last.appended_at)
+        return Block(
+            pa.table(columns),
+            outcomes,
+            reasons,
+            last.offset + 1,
+            last.appended_at,
+            messages=messages if self._source.topic else None,
+        )
 
     def _judged(
         self,

@@ -37,7 +37,9 @@ STORE = {
     *("ingest", "join", "label", "lineage", "materialize", "model_health", "models", "plan"),
     *("predict", "predict_rows", "preview", "promote", "prune_models", "resource", "resources"),
     *(
+        "replay",
         "restart",
+        "resume",
         "rollout",
         "search_features",
         "search_models",

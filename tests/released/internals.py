@@ -199,6 +199,14 @@ class FakeTopic:
         """The id of the topic and the number of its partitions."""
         return "topic-id", 1
 
+    def ends(self, partition: int) -> tuple[int, int]:
+        """The first offset and the end."""
+        return 0, self.size
+
+    def reached(self) -> dict[int, int]:
+        """Nothing, as there are no transactions."""
+        return {}
+
     def go_to(self, positions: Mapping[int, int]) -> None:
         """Seeks to an offset."""
         self.started_at = self.offset = positions[0]

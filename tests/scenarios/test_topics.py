@@ -30,7 +30,7 @@ purchases = f.Source(
     table="lake.purchases",
     stream="kafka://{}/purchases",
     event_time="at",
-    schema={{"buyer": str, "amount": float, "at": datetime}},
+    schema={{"buyer": str, "amount": float, "size": int, "at": datetime}},
 )
 bazaar = f.FeatureView(
     "bazaar",
@@ -43,7 +43,7 @@ buyers = f.FeatureService("buyers", [bazaar])
 
 
 def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
-    """Also after its worker was killed; other programs cannot send events beside it."""
+    """Also after its worker was killed and its schema changed. Nobody else can send events."""
     (tmp_path / "bazaar").mkdir()
     with kafka_server(tmp_path) as kafka:
         admin = AdminClient({"bootstrap.servers": kafka.servers})
@@ -51,18 +51,25 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
         admin.create_topics([topic])["purchases"].result()
         producer = Producer({"bootstrap.servers": kafka.servers})
 
-        def buy(count: int) -> None:
+        def buy(count: int, **more: object) -> None:
             for _ in range(count):
                 now = SystemClock().now() // 1_000
-                producer.produce("purchases", json.dumps({"buyer": "b1", "amount": 2, "at": now}))
+                row = {"buyer": "b1", "amount": 2, "at": now, **more}
+                producer.produce("purchases", json.dumps(row))
             producer.flush()
 
         def has(count: int) -> bool:
             found = platform.api.get("buyers", {"buyer": "b1"})["values"]
             return bool(found == {"bazaar__purchases": count, "bazaar__amount": 2.0 * count})
 
+        def shows(command: str, text: str) -> None:
+            arguments = platform.python, "-m", "tondo", command
+            assert_eventually(lambda: text in platform.run(*arguments).stdout, 90, text)
+
         buy(300)
-        (tmp_path / "bazaar" / "definitions.py").write_text(DEFINITIONS.format(kafka.servers))
+        buy(2, size="XL")
+        definitions = tmp_path / "bazaar" / "definitions.py"
+        definitions.write_text(DEFINITIONS.format(kafka.servers))
         platform.tondo("apply", str(tmp_path / "bazaar"), "--yes")
         platform.tondo("features", "materialize", "bazaar")
         assert has(300)
@@ -71,6 +78,16 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
         kill(platform.pid("tondo:stream:purchases:0"))
         buy(50)
         assert_eventually(lambda: has(400), RECOVERY_S, "the next worker goes on")
+        buy(120, size="XL")
+        shows("alerts", "100 messages in a row do not fit")
+        shows("status", "502 messages = 400 events + 0 tombstones + 102 dead letters")
+        definitions.write_text(definitions.read_text().replace('"size": int, ', ""))
+        platform.tondo("apply", str(tmp_path / "bazaar"), "--yes")
+        assert_eventually(lambda: has(520), 60, "the run is read again")
+        for count in (2, 0):
+            output = platform.tondo("features", "replay", "purchases")
+            assert (f"replayed {count} dead letters; 0 left" in output, has(522)) == (True, True)
+        assert platform.api.resume("purchases")["actions"] == []
         with platform.client() as client:
             refused = client.post("/v1/sources/purchases/events", json={"buyer": "b1"})
         assert (refused.status_code, "come from kafka://" in refused.text) == (409, True)

@@ -17,6 +17,10 @@ _SCALA = "2.13"
 _READY = "Kafka Server started"
 _START_SECONDS = 120
 _ARTIFACTS = (f"org.apache.kafka:kafka_{_SCALA}:{VERSION}", "org.slf4j:slf4j-simple:1.7.36")
+_ACLS = """
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+allow.everyone.if.no.acl.found=true
+"""
 USER, PASSWORD = "tondo", "swordfish"
 _JAVA = ("java", "-Xms128m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 
@@ -27,13 +31,13 @@ class KafkaServer:
     It also listens with TLS: to the user USER with PASSWORD, and to clients with a certificate.
     """
 
-    def __init__(self, folder: Path, address: str = "127.0.0.1") -> None:
+    def __init__(self, folder: Path, address: str = "127.0.0.1", *, has_acls: bool = False) -> None:
         self.address = address
         self.port, self._for_users, self._for_certificates = (free_port() for _ in range(3))
         self.certificates = certificates(folder)
         self._folder = folder
         self._settings = folder / "server.properties"
-        self._settings.write_text(self._properties(free_port()))
+        self._settings.write_text(self._properties(free_port()) + (_ACLS if has_acls else ""))
         self._log = folder / "kafka.log"
         self._skip = 0
         self.process = ServerProcess(
@@ -67,6 +71,14 @@ class KafkaServer:
         """Starts it, with the data that it had."""
         self._skip = self._log.stat().st_size if self._log.exists() else 0
         self.process.start(self._is_ready, _START_SECONDS)
+
+    def deny_groups(self) -> None:
+        """Forbids everyone to use consumer groups; the broker must have ACLs."""
+        from confluent_kafka.admin import AclBinding, AdminClient
+
+        admin = AdminClient({"bootstrap.servers": self.servers})
+        rule = AclBinding("GROUP", "*", "LITERAL", "User:*", "*", "ALL", "DENY")
+        admin.create_acls([rule])[rule].result()
 
     def _is_ready(self) -> bool:
         return _READY in self._log.read_bytes()[self._skip :].decode(errors="replace")
@@ -112,10 +124,12 @@ log.initial.task.delay.ms=100
 
 
 @contextmanager
-def kafka_server(folder: Path, address: str = "127.0.0.1") -> Iterator[KafkaServer]:
+def kafka_server(
+    folder: Path, address: str = "127.0.0.1", *, has_acls: bool = False
+) -> Iterator[KafkaServer]:
     """A running Kafka, gone afterwards; skips, or fails in CI, without Java and Maven."""
     jars()
-    server = KafkaServer(folder, address)
+    server = KafkaServer(folder, address, has_acls=has_acls)
     server.format()
     server.start()
     try:

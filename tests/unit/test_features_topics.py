@@ -1,251 +1,231 @@
-"""Topics of others: what messages become, and that each becomes it once."""
+"""Each message of a topic is accounted for exactly once, whatever happens to the topic."""
 
-from __future__ import annotations
-
-import json
-from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.memory_log import MemoryLog
+from tests.memory_topic import AT, CORRECTED, SOURCE, Pipeline
 from tondo.app.control.reads import addresses_read, is_within
 from tondo.app.control.resources import of_definition
 from tondo.features import DefinitionError, Source, col
-from tondo.features.errors import BadInput, Unavailable
-from tondo.features.offline.memory import MemoryLake
-from tondo.features.stream.screen import OUTCOMES, POSITIONS, PROBLEM, Screen
-from tondo.features.stream.topics.changes import rows_of
-from tondo.features.stream.topics.conversion import Conversion, Message
-from tondo.features.stream.topics.decoding import decoder
-from tondo.features.stream.topics.feed import TopicFeed
-from tondo.features.stream.topics.history import History
-from tondo.features.testing import ManualClock
+from tondo.features.errors import BadInput, Conflict, Unavailable
+from tondo.features.stream.screen import POSITIONS
+from tondo.features.stream.topics.offsets import Stopped
 
-AT = 1_735_689_600_000
-SCHEMA = {"id": int, "at": datetime}
-SOURCE = Source(
-    "orders",
-    table="lake.orders",
-    stream="kafka://b1:9092,b2/orders",
-    event_time="at",
-    schema=SCHEMA,
-)
-
-
-class Topic:
-    """A topic in memory. Each partition has the ids of its messages."""
-
-    def __init__(self, partitions: int, is_appended: bool = False) -> None:
-        self.id, self.is_appended = "first", is_appended
-        self.partitions: list[list[int]] = [[] for _ in range(partitions)]
-
-    def reader(self) -> Reader:
-        """A new client."""
-        return Reader(self)
-
-
-class Reader:
-    """Reads a few messages at a time, from one partition after the other."""
-
-    def __init__(self, topic: Topic) -> None:
-        self._topic, self._at = topic, dict[int, int]()
-
-    def describe(self) -> tuple[str, int]:
-        return self._topic.id, len(self._topic.partitions)
-
-    def go_to(self, positions: Mapping[int, int]) -> None:
-        self._at = dict(positions)
-
-    def read(self, limit: int, seconds: float) -> Sequence[Message]:
-        for partition, start in self._at.items():
-            ids = self._topic.partitions[partition][start : start + 3]
-            if ids:
-                self._at[partition] += len(ids)
-                return [self._message(partition, start + n, one) for n, one in enumerate(ids)]
-        return []
-
-    def is_at_end(self) -> bool:
-        return all(at == len(self._topic.partitions[p]) for p, at in self._at.items())
-
-    def show(self, positions: Mapping[int, int]) -> None:
-        pass
-
-    def close(self) -> None:
-        pass
-
-    def _message(self, partition: int, offset: int, number: int) -> Message:
-        value = json.dumps({"id": number, "at": AT}).encode()
-        return Message(partition, offset, AT * 1_000, self._topic.is_appended, b"", value)
-
-
-class FailingLog(MemoryLog):
-    """Loses the answer of an append, or the append itself, when it is told to."""
-
-    fails: str = ""
-
-    def append(self, partition: int, rows: Sequence[Mapping[str, Any]]) -> int:
-        fails, self.fails = (self.fails, "") if rows else ("", self.fails)
-        if fails == "before":
-            raise Unavailable("no answer", "")
-        end = super().append(partition, rows)
-        if fails == "after":
-            raise Unavailable("no answer", "")
-        return end
-
-    def close(self) -> None:
-        """Does nothing."""
-
-
-def ids_in(log: MemoryLog, partition: int = 0) -> list[int]:
-    """The ids of the events that are there."""
-    return [event.row["id"] for event in log.read(partition, 0, 1_000) if "id" in event.row]
-
-
-def conversion(source: Source = SOURCE) -> Conversion:
-    """Of messages without a registry."""
-    return Conversion(source, decoder(None))
-
-
-def made(*values: Any, source: Source = SOURCE) -> list[list[dict[str, Any]]]:
-    """The rows of messages with these values, or these bytes."""
-    texts = (
-        each if isinstance(each, bytes | None) else json.dumps(each).encode() for each in values
-    )
-    return conversion(source)([Message(0, n, 7, False, b"k", text) for n, text in enumerate(texts)])
+KINDS = ["good", "fixable", "garbage", "tombstone"]
+OUTAGES = ["log before", "log after", "lake before", "lake after", "broker"]
+RESETS = ["expire", "truncate", "recreate"]
 
 
 @given(
-    count=st.integers(1, 3),
-    log_count=st.integers(1, 3),
+    partitions=st.integers(1, 3),
+    feeds=st.integers(1, 2),
     is_appended=st.booleans(),
     actions=st.lists(
-        st.sampled_from(["produce", "step", "restart", "before", "after", "erase"]), max_size=40
+        st.sampled_from(
+            [*KINDS, *OUTAGES, *RESETS, *["step"] * 5, "restart", "fix", "replay", "erase"]
+        ),
+        min_size=15,
+        max_size=60,
     ),
 )
-def test_each_message_is_one_event_in_its_order(
-    count: int, log_count: int, is_appended: bool, actions: list[str]
-) -> None:
-    """Whatever fails or starts anew; those from before are in the lake if their time is known."""
-    topic, clock, lake = Topic(count, is_appended), ManualClock(), MemoryLake()
-    log, feeds, made = FailingLog(log_count, clock), dict[int, TopicFeed](), 0
-    erased = set[int]()
-
-    def feed(partition: int) -> TopicFeed:
-        history = History(SOURCE, partition, lake, clock)
-        return TopicFeed(log, partition, topic.reader(), conversion(), history)
-
-    for action in [*actions, *["step"] * 40]:
-        if action == "produce":
-            for messages in topic.partitions:
-                messages += range(made, made + 4)
-                made += 4
-        elif action == "restart":
-            feeds.clear()
-        elif action == "erase":
-            for partition in range(log_count):
-                there = [e for e in log.read(partition, 0, 1_000) if e.row.get("id", 0) % 3 == 1]
-                erased |= {event.row["id"] for event in there}
-                log.erase({partition: [event.offset for event in there]})
-            feeds.clear()
-        elif action == "step":
-            for partition in range(log_count):
-                feeds.setdefault(partition, feed(partition))
-                try:
-                    feeds[partition].step()
-                except Unavailable:
-                    clock.advance(1)
+@patch("tondo.features.stream.topics.feed._LOOK_S", 0)
+def test_the_counts_add_up_and_no_message_counts_twice(partitions, feeds, is_appended, actions):
+    """An operator answers each stop with the first offset that is really new."""
+    pipeline = Pipeline(partitions, feeds, is_appended=is_appended)
+    topic = pipeline.topic
+    for action in [*actions, "fix", *["step"] * 70, *["replay"] * 3]:
+        if action in KINDS:
+            for partition in range(partitions):
+                topic.produce(action, 2, partition)
+        elif action in OUTAGES:
+            pipeline.fail(action)
+        elif action in RESETS:
+            getattr(topic, action)()
         else:
-            log.fails = action
-    rows = lake.scan("lake.orders")["id"].to_pylist() if "lake.orders" in lake.tables() else []
-    for partition in range(log_count):
-        rows += ids_in(log, partition)
-    assert sorted([*rows, *erased]) == list(range(made))
-    for messages in topic.partitions:
-        mine = [number for number in rows if number in messages]
-        assert mine == sorted(mine)
+            with suppress(Unavailable):
+                pipeline.operate(action)
+        counts = pipeline.counts()
+        assert (
+            counts["messages"] == counts["events"] + counts["tombstones"] + counts["dead_letters"]
+        )
+    events, letters = pipeline.events() + pipeline.erased, pipeline.letter_ids()
+    assert len(set(events)) == len(events) == counts["events"]
+    assert len(set(letters)) == len(letters) == counts["dead_letters"] + counts["replayed"]
+    assert {topic.kinds[number] for number in set(letters) - set(events)} <= {"garbage"}
+    assert topic.ids("good", "fixable") <= set(events)
+    assert topic.ids("garbage") <= set(letters)
+    if not set(actions) & set(RESETS):
+        assert (counts["messages"], counts["unread"]) == (len(topic.kinds), 0)
+        assert counts["tombstones"] == len(topic.ids("tombstone"))
+        for partition in topic.partitions:
+            good = topic.ids("good") & set(partition)
+            order = [number for number in pipeline.events() if number in good]
+            assert order == sorted(order)
 
 
-def test_a_new_topic_of_the_same_name_is_read_from_its_beginning() -> None:
-    """Its positions are not those of the old one."""
-    topic, log = Topic(1), FailingLog(1, ManualClock())
-    topic.partitions[0] += [1, 2, 3, 4]
+@pytest.mark.parametrize("is_appended", [False, True])
+def test_a_slow_run_of_misfits_stops_the_stream_across_restarts(is_appended):
+    """Once the source is corrected, the feed asks for a replay of exactly that run."""
+    pipeline = Pipeline(is_appended=is_appended)
+    pipeline.topic.produce("fixable", 1)
+    pipeline.topic.produce("good", 1)
+    for _ in range(10):
+        pipeline.topic.produce("fixable", 10)
+        pipeline.drain()
+        pipeline.operate("restart")
+    pipeline.topic.produce("fixable", 5)
     for _ in range(2):
-        history = History(SOURCE, 0, MemoryLake(), ManualClock())
-        feed = TopicFeed(log, 0, topic.reader(), conversion(), history)
-        while feed.step():
-            pass
-        topic.id, topic.partitions = "second", [[5, 6]]
-    assert ids_in(log) == [1, 2, 3, 4, 5, 6]
-    last = log.read(0, log.end(0) - 1, 1)[0]
-    assert last.row == {POSITIONS: {"topic": "second", "next": {"0": 2}}}
-    assert Screen(SOURCE, 0, quarantined={})([last]).counts() == dict.fromkeys(OUTCOMES, 0)
+        with pytest.raises(Stopped, match=r"100 messages in a row.*offset 102"):
+            pipeline.drain()
+        pipeline.operate("restart")
+    pipeline.operate("fix")
+    feed = pipeline.drain()
+    assert feed.replay(feed.report()["replay_from"])["replayed"] == 100
+    assert (sorted(pipeline.events()), feed.report()["replay_from"]) == ([*range(1, 107)], None)
 
 
-def test_what_does_not_fit_says_why() -> None:
-    """The others are read; after a hundred in a row, the source is wrong, not a message."""
-    good = {"id": 1, "at": AT, "more": {"x": 1}}
-    assert made(good, None, good) == [
-        [{"id": 1, "at": AT * 1_000}],
-        [],
-        [{"id": 1, "at": AT * 1_000}],
-    ]
-    found = made(good, b"nonsense", {"id": "x", "at": AT}, [1])
-    assert [PROBLEM in row for (row,) in found] == [False, True, True, True]
-    assert "'x' is not int" in found[2][0][PROBLEM]
-    with pytest.raises(BadInput, match="100 messages in a row"):
-        made(*[{"id": "x", "at": AT}] * 101)
-    with pytest.raises(Unavailable, match="schema registry"):
-        made(b"\0\0\0\0\7")
+@pytest.mark.parametrize("is_appended", [False, True])
+def test_resuming_tolerates_only_the_misfits_that_are_waiting(is_appended):
+    """A later run stops the stream again."""
+    pipeline = Pipeline(is_appended=is_appended)
+    for total in (250, 500):
+        pipeline.topic.produce("garbage", 250)
+        with pytest.raises(Stopped, match="tondo features resume orders"):
+            pipeline.drain()
+        pipeline.feeds[0].resume()
+        assert pipeline.drain().report()["dead_letters"] == len(pipeline.letter_ids()) == total
 
 
-def test_messages_say_where_they_were() -> None:
-    """For topics without a time of their own."""
-    schema = {"id": int, "kafka.time": datetime, "kafka.key": str}
-    source = Source(
-        "orders", table="lake.orders", stream="kafka://b/o", event_time="kafka.time", schema=schema
-    )
-    message = Message(0, 1, AT * 1_000, False, b"k", b'{"id": 1}')
-    assert conversion(source)([message]) == [
-        [{"id": 1, "kafka.time": AT * 1_000, "kafka.key": "k"}]
-    ]
+def test_a_dead_letter_has_its_message():
+    """A replay says why it is still one, and does not store it again."""
+    pipeline = Pipeline(2)
+    pipeline.topic.produce("good", 3, 1)
+    pipeline.topic.produce("garbage", 1, 1)
+    result = pipeline.drain().replay()
+    (letter,) = pipeline.letters()
+    names = ("topic", "topic_partition", "topic_offset", "key", "value")
+    assert [letter[f"__{name}"] for name in names] == ["orders", 1, 3, b"3", b"\xff?"]
+    assert result == {"replayed": 0, "left": 1, "reasons": {letter["__reason"]: 1}}
 
 
-ABOUT: dict[str, Any] = {"source": {"ts_ms": 5}, "ts_ms": 6}
-OLD, NEW = {"id": 1}, {"id": 2}
+@pytest.mark.parametrize("stage", ["lake before", "lake after"])
+def test_a_crash_between_the_two_tables_of_the_history(stage):
+    """Dead letters that were stored do not also become events when they are read again."""
+    pipeline = Pipeline(is_appended=True)
+    for kind in ("fixable", "good", "fixable"):
+        pipeline.topic.produce(kind, 2)
+    pipeline.feeds[0].step()
+    pipeline.fail(stage)
+    with pytest.raises(Unavailable):
+        pipeline.drain()
+    pipeline.operate("fix")
+    assert pipeline.drain().replay()["replayed"] == 4
+    assert sorted(pipeline.events()) == [*range(6)]
 
 
-@pytest.mark.parametrize(
-    ("change", "rows", "states"),
-    [
-        ({"op": "r", "before": None, "after": NEW}, [(2, False)], [2]),
-        ({"op": "c", "before": None, "after": NEW}, [(2, False)], [2]),
-        ({"op": "u", "before": OLD, "after": NEW}, [(1, True), (2, False)], [2]),
-        ({"op": "d", "before": OLD, "after": None}, [(1, True)], []),
-        ({"op": "t", "before": None, "after": None}, [], []),
-        ({"op": "c", "before": None, "after": '{"id": 2}'}, [(2, False)], [2]),
-    ],
-    ids=["snapshot", "insert", "update", "delete", "truncate", "MongoDB"],
-)
-def test_changes_of_databases_are_rows(
-    change: dict[str, Any], rows: list[tuple[int, bool]], states: list[int]
-) -> None:
-    """With what they take back, or, for a source that does not want it, as states."""
-    for value in (change | ABOUT, {"schema": {}, "payload": change | ABOUT}):
-        found = rows_of(value, "is_before")
-        assert [(row["id"], row["is_before"]) for row in found] == rows
-        assert all(row["source"] == {"ts_ms": 5} for row in found)
-        assert [row["id"] for row in rows_of(value, None)] == states
+@pytest.mark.parametrize("is_appended", [False, True])
+def test_rows_that_broke_a_rule_can_be_replayed(is_appended):
+    """They do not stop the stream. History is known since its append."""
+    strict = replace(CORRECTED, stream=SOURCE.topic, expect={"low": col("id") < 2})
+    pipeline = Pipeline(is_appended=is_appended, source=strict)
+    pipeline.topic.produce("good", 150)
+    pipeline.drain()
+    assert {letter["__reason"] for letter in pipeline.letters()} == {"not as expected: low"}
+    known = pipeline.lake.scan("lake.orders")["__appended_at"].to_pylist()
+    assert (known == [datetime.fromtimestamp(AT / 1_000, UTC)] * 2) == is_appended
+    pipeline.operate("fix")
+    pipeline.operate("replay")
+    assert pipeline.events() == [*range(150)]
 
 
-def test_an_update_without_its_old_row_says_what_to_do() -> None:
-    """Nothing could be taken back."""
-    with pytest.raises(BadInput) as error:
-        rows_of({"op": "u", "before": None, "after": NEW}, "is_before")
-    assert "REPLICA IDENTITY FULL" in error.value.hint
+@pytest.mark.parametrize("written", [0, 2, 9])
+def test_offsets_that_go_back_stop_the_stream(written):
+    """Also if new messages have filled the partition again before the feed notices."""
+    pipeline = Pipeline()
+    pipeline.topic.produce("good", 5)
+    feed = pipeline.drain()
+    pipeline.topic.truncate()
+    for count in (written, 10 - written):
+        pipeline.topic.produce("good", count)
+        pipeline.operate("restart")
+        with pytest.raises(Stopped, match="offsets went back"):
+            pipeline.drain()
+    for start, error in {
+        "": "went back",
+        "earliest": "twice",
+        "0:99": "0 to 13",
+        "x": "not a",
+    }.items():
+        with pytest.raises(BadInput, match=error):
+            feed.resume(start)
+    feed.resume("0:3")
+    pipeline.drain()
+    assert pipeline.events() == [*range(15)]
+
+
+@pytest.mark.parametrize(("start", "events"), [("earliest", 7), ("latest", 2)])
+def test_a_recreated_topic_stops_the_stream(start, events):
+    """Only an operator knows whether its messages are new."""
+    pipeline = Pipeline()
+    pipeline.topic.produce("good", 2)
+    feed = pipeline.drain()
+    pipeline.topic.recreate()
+    pipeline.topic.produce("good", 5)
+    with pytest.raises(Stopped, match=f"resume orders --from {start}"):
+        pipeline.drain()
+    feed.resume(start)
+    assert pipeline.drain().report()["unread"] == 7 - events
+    assert pipeline.events() == [*range(events)]
+
+
+def test_a_gap_is_reported_until_it_is_acknowledged():
+    """Messages that expired before the first connection are no gap."""
+    pipeline = Pipeline()
+    for _ in range(2):
+        assert not pipeline.feeds[0].report().get("gap")
+        pipeline.topic.produce("good", 4)
+        pipeline.topic.expire()
+        pipeline.operate("restart")
+        feed = pipeline.drain()
+    assert "offsets 4 to 6 of partition 0" in feed.report()["gap"]
+    feed.resume()
+    assert (feed.report()["gap"], feed.report()["unread"], pipeline.events()) == ("", 3, [3, 7])
+
+
+def test_new_partitions_are_found():
+    """Without a restart."""
+    pipeline = Pipeline()
+    pipeline.drain()
+    pipeline.topic.partitions.append([])
+    for partition in (0, 1):
+        pipeline.topic.produce("good", 2, partition)
+    pipeline.drain()
+    assert pipeline.events() == [0, 1, 2, 3]
+
+
+def test_a_feed_notices_that_another_has_taken_over():
+    """It does not copy the same messages again."""
+    pipeline = Pipeline()
+    old = pipeline.drain()
+    pipeline.operate("restart")
+    pipeline.topic.produce("good", 2)
+    pipeline.drain()
+    with pytest.raises(Conflict):
+        old.step()
+
+
+def test_a_position_in_the_first_format_is_continued():
+    """The counts begin there."""
+    pipeline = Pipeline()
+    pipeline.topic.produce("good", 5)
+    pipeline.log.append(0, [{POSITIONS: {"topic": pipeline.topic.id, "next": {"0": 3}}}])
+    assert (pipeline.drain().report()["messages"], pipeline.events()) == (2, [3, 4])
 
 
 @pytest.mark.parametrize(
@@ -255,34 +235,6 @@ def test_a_wrong_address_is_refused(stream: str) -> None:
     """Before anything connects to it."""
     with pytest.raises(DefinitionError, match="not the address of a topic"):
         Source("orders", table="lake.orders", stream=stream, event_time="at")
-
-
-def test_history_is_known_since_its_append() -> None:
-    """The rules for the rows hold there, too."""
-    source = Source(
-        "orders", table="lake.orders", stream="kafka://b/orders", event_time="at", schema=SCHEMA,
-        expect={"low": col("id") < 3},
-    )  # fmt: skip
-    lake, topic, clock = MemoryLake(), Topic(1, is_appended=True), ManualClock(AT * 1_000 + 5)
-    topic.partitions[0] += [1, 2, 3]
-    history = History(source, 0, lake, clock)
-    TopicFeed(FailingLog(1, clock), 0, topic.reader(), conversion(source), history).step()
-    rows = lake.scan("lake.orders").to_pylist()
-    assert [row["id"] for row in rows] == [1, 2]
-    assert {row["__appended_at"] for row in rows} == {datetime(2025, 1, 1, tzinfo=UTC)}
-    assert lake.scan("lake.orders_dead_letters")["__reason"].to_pylist() == ["not as expected: low"]
-
-
-def test_new_partitions_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Without a restart."""
-    monkeypatch.setattr("tondo.features.stream.topics.feed._LOOK_S", 0)
-    topic, log, clock = Topic(1), FailingLog(1, ManualClock()), ManualClock()
-    feed = TopicFeed(log, 0, topic.reader(), conversion(), History(SOURCE, 0, MemoryLake(), clock))
-    topic.partitions[0] += [1]
-    feed.step()
-    topic.partitions.append([2, 3])
-    feed.step()
-    assert ids_in(log) == [1, 2, 3]
 
 
 def test_every_broker_is_an_address_that_may_be_refused() -> None:

@@ -178,6 +178,17 @@ class Features(Calls):
         request, title = {"until": time_text(until)}, f"materialize {view}"
         return Result(self._work(operations.data.materialize, title, view=view, request=request))
 
+    def replay(self, source: str) -> Result:
+        """Turns the dead letters of a topic into events if they now fit, each exactly once."""
+        return Result(self._work(operations.data.replay_topic, f"replay {source}", source=source))
+
+    def resume(self, source: str, start: str = "") -> Result:
+        """Continues reading a topic that has stopped.
+
+        If its offsets are no longer valid, ``start`` is ``earliest``, ``latest`` or ``0:120,1:95``.
+        """
+        return Result(self._do(operations.data.resume_topic, source=source, start=start))
+
     def get(
         self,
         service: str | Iterable[str],

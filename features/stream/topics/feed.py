@@ -1,43 +1,57 @@
 """Copies each message of a topic exactly once into an event log, even if processes die.
 
-The last row of each append is not an event: it says how far the topic has been read. Appends are
-atomic, and erasures never touch this row, so a new process continues from the log's last row.
-Messages from before the source was connected go to the lake, if the time of their append is known.
+The last row of each append is not an event: it has the feed's progress. Appends are atomic, and
+erasures never touch this row, so a new process continues from the log's last row. Messages from
+before the source was connected go to the lake, if the time of their append is known.
 """
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from copy import deepcopy
+from dataclasses import asdict
 from typing import Any, Protocol
 
-from tondo.features.errors import Unavailable
+from tondo.features.errors import Conflict, Unavailable
 from tondo.features.stream.log import EventLog
-from tondo.features.stream.screen import POSITIONS
+from tondo.features.stream.screen import POSITIONS, PROBLEM
+from tondo.features.stream.topics import offsets
+from tondo.features.stream.topics.accounting import MOST_MISFITS, Accounting, Batch
 from tondo.features.stream.topics.conversion import Conversion, Message
-from tondo.features.stream.topics.history import History, Place
+from tondo.features.stream.topics.dead_letters import mark_replayed
+from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.progress import Progress
 
 _MOST, _MOST_OF_HISTORY = 2_000, 100_000
-_WAIT_S, _LOOK_S = 0.5, 60.0
-"""How long to wait for messages, and how often to look whether the topic has changed."""
+_WAIT_S, _LOOK_S = 0.5, 10.0
+"""How long to wait for messages, and how often to check an idle topic for changes."""
+_MOST_REASONS = 5
 
 
 class Reader(Protocol):
     """What a feed needs of ``TopicReader``."""
 
     def describe(self) -> tuple[str, int]: ...
+    def ends(self, partition: int) -> tuple[int, int]: ...
     def go_to(self, positions: Mapping[int, int]) -> None: ...
     def read(self, limit: int, seconds: float) -> Sequence[Message]: ...
     def is_at_end(self) -> bool: ...
     def show(self, positions: Mapping[int, int]) -> None: ...
     def close(self) -> None: ...
 
+    def reached(self) -> Mapping[int, int]:
+        """The ends up to which partitions were read, including the markers of transactions."""
+        return {}
+
 
 class TopicFeed:
-    """Feeds one partition of a log: with the topic's partition of the same number.
+    """Feeds one partition of a log with the topic's partition of the same number.
 
-    If the topic has more partitions than the log, a log's partition gets several.
+    If the topic has more partitions than the log, a log's partition gets several. After an error,
+    the next call continues from what is stored. Only ``report`` is safe for other threads.
     """
 
     def __init__(
@@ -49,104 +63,212 @@ class TopicFeed:
         history: History,
     ) -> None:
         self._log: Any = log
-        self._partition = partition
+        self._partition, self._source = partition, history.source
         self._reader, self._conversion, self._history = reader, conversion, history
-        self._place = Place()
+        self._accounting = Accounting(conversion, history)
+        self._progress, self._log_end = Progress(), 0
         self._waiting: list[Message] = []
         self._described, self._looked_at = ("", 0), 0.0
-        self._copying = threading.Lock()
+        self._started_at: Mapping[int, int] = {}
+        self._is_connected = False
+
+    @property
+    def is_reading(self) -> bool:
+        """Whether it has passed a message, or reached the end, since it connected."""
+        has_moved = self._progress.positions != self._started_at
+        return self._is_connected and (has_moved or self._reader.is_at_end())
 
     def step(self) -> int:
-        """Copies the messages that there are, and returns how many events of the log they made.
+        """Copies the available messages, and returns how many rows they added to the log.
 
-        Waits for a moment if there are none. After an error, the next step continues with what is
-        missing.
+        Waits for a moment if there are none. Raises Stopped if somebody has to decide.
         """
-        try:
-            if not self._place.topic or self._has_changed():
-                self._continue()
+        with self._reconnecting_after_errors():
+            if not self._is_connected:
+                self._connect()
             messages = self._reader.read(_MOST, _WAIT_S)
-            if not self._place.is_whole:
-                messages = self._remember(messages)
-            return self._copy(messages) if messages else 0
-        except BaseException:
-            self._place, self._waiting = Place(), []
-            raise
+            if self._has_changed(is_idle=not messages):  # they may be from another topic
+                self._connect()
+                return 0
+            if not self._progress.has_history:
+                if all(map(self._conversion.knows_when, messages)):
+                    self._add_to_history(messages)
+                    return 0
+                self._copy(self._waiting, {}, ends_history=True)
+            return self._copy(messages, self._reader.reached())
+
+    def replay(self, first: int = 0) -> dict[str, Any]:
+        """Copies the landed dead letters that now fit, from the number ``first`` on.
+
+        Returns how many were ``replayed``, how many are ``left``, and frequent ``reasons``.
+        """
+        with self._reconnecting_after_errors():
+            self.settle()
+            if not self._progress.has_history:
+                raise Unavailable("the topic's history is still being read", "Run tondo status.")
+            before, reasons = self._progress.counts.replayed, Counter[str]()
+            for page in self._history.letters.pages(first, self._progress.replayed):
+                reasons.update(self._replay(page))
+            progress = deepcopy(self._progress)
+            if progress.replay_from is not None and first <= progress.replay_from:
+                progress.replay_from = None
+            self._save(progress)
+        return {
+            "replayed": progress.counts.replayed - before,
+            "left": progress.counts.dead_letters,
+            "reasons": dict(reasons.most_common(_MOST_REASONS)),
+        }
+
+    def resume(self, start: str = "", *, dry_run: bool = False) -> list[str]:
+        """Lets a stopped feed continue, acknowledges a gap, and says what it did.
+
+        Raises BadInput if offsets are no longer valid, and ``start`` does not name new ones.
+        """
+        self._is_connected = False
+        progress, ends = self._inspect()
+        topic = self._described[0]
+        if not start:
+            offsets.require_continuity(self._source, progress, topic)
+        actions = offsets.move(self._source, progress, topic, ends, start)
+        for partition, cursor in progress.cursors.items():
+            if cursor.misfits >= MOST_MISFITS and not start:
+                cursor.misfits, cursor.tolerated_until = 0, ends[partition][1]
+                actions.append(
+                    f"partition {partition} sets aside what does not fit before offset "
+                    f"{cursor.tolerated_until}"
+                )
+        if progress.gap and not start:
+            actions.append(f"acknowledged that {progress.gap}")
+            progress.gap = ""
+        if not dry_run:
+            self._save(progress)
+        return actions
+
+    def report(self) -> dict[str, Any]:
+        """The counts, a ``gap`` to acknowledge, and the dead letter to ``replay_from``.
+
+        It is empty until the stored progress has been read.
+        """
+        progress = self._progress
+        replay_from = progress.replay_from if progress.has_history else None
+        gap = progress.gap and (
+            f"{progress.gap}. Load their rows from a file if you have them, and run "
+            f"`tondo features resume {self._source.name}` to end this alert."
+        )
+        report = {**asdict(progress.counts), "gap": gap, "replay_from": replay_from}
+        return report if progress.topic else {}
 
     def settle(self) -> None:
-        """Waits for an append in progress; the events of later ones are newer than this call.
-
-        Raises Unavailable while it is not known whether an earlier one was made.
-        """
-        with self._copying:
-            if not self._place.topic:
-                raise Unavailable("the topic is not read at the moment", "See why: tondo status")
+        """Finds out whether an append without an answer was made. Raises Unavailable."""
+        if not self._is_connected:
+            self._load()
 
     def close(self) -> None:
         """Closes the connections to the brokers, and lets others append to the log."""
-        self._reader.close()
-        self._log.close()
+        try:
+            self._reader.close()
+        finally:
+            self._log.close()
 
-    def _copy(self, messages: Sequence[Message]) -> int:
-        with self._copying:
-            rows = [row for some in self._conversion(messages) for row in some]
-            place = self._after(messages)
-            if rows:
-                read = {str(partition): at for partition, at in place.next.items()}
-                positions = {POSITIONS: {"topic": place.topic, "next": read}}
-                self._log.append(self._partition, [*rows, positions])
-            self._place = place
-        self._reader.show(place.next)
-        return len(rows)
+    @contextmanager
+    def _reconnecting_after_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException:
+            self._is_connected = False
+            raise
 
-    def _remember(self, messages: Sequence[Message]) -> Sequence[Message]:
-        """Puts messages from before into the lake; returns those that are events of the log."""
-        are_old = all(map(self._conversion.knows_when, messages))
-        if are_old:
-            self._waiting += messages
-        is_whole = self._reader.is_at_end() or not are_old
-        if is_whole or len(self._waiting) >= _MOST_OF_HISTORY:
-            self._add(self._waiting, is_whole=is_whole)
-            self._waiting = []
-        return [] if are_old else messages  # the time of the log is the only one to rely on
+    def _add_to_history(self, messages: Sequence[Message]) -> None:
+        self._waiting += messages
+        is_at_end = self._reader.is_at_end()
+        if is_at_end or len(self._waiting) >= _MOST_OF_HISTORY:
+            self._copy(self._waiting, self._reader.reached(), ends_history=is_at_end)
 
-    def _add(self, messages: Sequence[Message], *, is_whole: bool) -> None:
-        place = self._after(messages)._replace(is_whole=is_whole)
-        some = zip(messages, self._conversion(messages), strict=True)
-        rows = [(row, message.time) for message, rows in some for row in rows]
-        self._history.add([row for row, _ in rows], [time for _, time in rows], place)
-        self._place = place
+    def _copy(
+        self, messages: Sequence[Message], reached: Mapping[int, int], *, ends_history: bool = False
+    ) -> int:
+        progress, self._waiting = deepcopy(self._progress), []
+        batch = self._accounting.take(messages, progress)
+        if not (batch.stop or any(cursor.rewound for cursor in progress.cursors.values())):
+            progress.has_history |= ends_history
+            for partition, cursor in progress.cursors.items():
+                cursor.next = max(cursor.next, reached.get(partition, 0))
+        self._save(progress, batch)
+        if messages:
+            self._reader.show(progress.positions)
+        offsets.require_continuity(self._source, progress, progress.topic)
+        if batch.stop:
+            raise batch.stop
+        return len(batch.rows)
 
-    def _after(self, messages: Sequence[Message]) -> Place:
-        following = {message.partition: message.offset + 1 for message in messages}
-        return self._place._replace(next={**self._place.next, **following})
+    def _replay(self, page: Mapping[int, Message]) -> list[str]:
+        """Copies the messages that fit, and returns the reasons for the others."""
+        progress, batch, numbers, reasons = deepcopy(self._progress), Batch(), [], []
+        converted = self._accounting.convert([*page.values()], is_history=False)
+        for number, rows in zip(page, converted, strict=True):
+            if rows and PROBLEM in rows[0]:
+                reasons.append(rows[0][PROBLEM])
+                continue
+            numbers.append(number)
+            batch.rows += rows
+            progress.counts.events += bool(rows)
+            progress.counts.tombstones += not rows
+        if numbers:
+            progress.counts.dead_letters -= len(numbers)
+            progress.counts.replayed += len(numbers)
+            progress.replayed = mark_replayed(progress.replayed, numbers)
+            self._save(progress, batch)
+        return reasons
 
-    def _has_changed(self) -> bool:
+    def _save(self, progress: Progress, batch: Batch | None = None) -> None:
+        if progress == self._progress:
+            return
+        batch = batch or Batch()
+        if not self._progress.has_history:
+            self._history.add(batch.rows, batch.times, progress)
+        elif self._log.end(self._partition) == self._log_end:
+            rows = [*batch.rows, {POSITIONS: progress.to_data()}]
+            self._log_end = self._log.append(self._partition, rows)
+        else:
+            raise Conflict("another process has copied messages of this partition", "Try again.")
+        self._progress = progress
+
+    def _has_changed(self, *, is_idle: bool) -> bool:
         """Whether the topic has other partitions, or is another one of the same name."""
         now = time.monotonic()
-        if now < self._looked_at + _LOOK_S:
+        if is_idle and now < self._looked_at + _LOOK_S:
             return False
         self._looked_at = now
         return self._reader.describe() != self._described
 
-    def _continue(self) -> None:
+    def _connect(self) -> None:
+        progress, ends = self._inspect()
+        self._save(progress)
+        offsets.require_continuity(self._source, progress, self._described[0])
+        starts = progress.positions
+        for partition, cursor in progress.cursors.items():
+            if cursor.last and cursor.last[0] >= ends[partition][0]:
+                starts[partition] = cursor.last[0]
+        self._reader.go_to(starts)
+        self._waiting, self._started_at, self._is_connected = [], progress.positions, True
+
+    def _inspect(self) -> tuple[Progress, offsets.Ends]:
+        """The stored progress with what has since happened to the topic, and the topic's ends."""
+        self._load()
         self._described, self._looked_at = self._reader.describe(), time.monotonic()
         topic, partitions = self._described
         mine = range(self._partition, partitions, self._log.partitions)
-        known = self._known(topic)
-        place = known._replace(topic=topic, next={each: known.next.get(each, 0) for each in mine})
-        self._waiting = []
-        self._reader.go_to(place.next)
-        self._place = place
+        ends = {partition: self._reader.ends(partition) for partition in mine}
+        progress = deepcopy(self._progress)
+        progress.topic = progress.topic or topic
+        if progress.topic == topic:
+            offsets.compare(progress, ends)
+            progress.partitions = partitions
+        return progress, ends
 
-    def _known(self, topic: str) -> Place:
-        """How far the topic was read. For a new topic of the same name, that does not count."""
+    def _load(self) -> None:
         self._log.append(self._partition, [])  # settles earlier appends
         end = self._log.end(self._partition)
-        (last,) = self._log.read(self._partition, end - 1, 1) if end else (None,)
-        read: Any = last and last.row.get(POSITIONS)
-        if read:
-            place = Place(read["topic"], {int(p): at for p, at in read["next"].items()}, True)
-        else:
-            place = self._history.place()
-        return place if place.topic == topic else Place(is_whole=bool(place.topic))
+        stored = self._log.read(self._partition, end - 1, 1)[0].row.get(POSITIONS) if end else None
+        self._progress = Progress.from_data(stored) if stored else self._history.progress()
+        self._log_end = end

@@ -4,65 +4,75 @@ from __future__ import annotations
 
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from hashlib import sha256
+from typing import Any
 
 import orjson
 
 from tondo.features.clock import Clock
+from tondo.features.durations import DAY
 from tondo.features.errors import Unavailable
 from tondo.features.offline.ingest import store_dead_letters
 from tondo.features.offline.lake import MARK, OFFSET, PARTITION, Lake, source_table
 from tondo.features.sources import APPENDED, Source
 from tondo.features.stream.log import Event
+from tondo.features.stream.message_letters import letter_table
 from tondo.features.stream.screen import Screen
+from tondo.features.stream.topics.dead_letters import DeadLetters
+from tondo.features.stream.topics.progress import Progress
 
 _PAUSE_S = 0.2
 
 
-class Place(NamedTuple):
-    """The next position in each partition of a topic, and whether the history ends there."""
-
-    topic: str = ""
-    next: Mapping[int, int] = {}
-    is_whole: bool = False
-
-
 class History:
-    """Adds the messages of one partition's feed to the lake, each once."""
+    """Adds the messages of one partition's feed to the lake, each once.
 
-    def __init__(self, source: Source, partition: int, lake: Lake, clock: Clock) -> None:
-        self._source, self._lake, self._clock = source, lake, clock
+    ``tolerance`` is how far in the future an event may claim to become known, in µs.
+    """
+
+    def __init__(
+        self, source: Source, partition: int, lake: Lake, clock: Clock, tolerance: int = DAY
+    ) -> None:
+        self.source, self.clock, self._lake = source, clock, lake
+        self.screen = Screen(source, partition, tolerance=tolerance, quarantined={})
+        self.letters = DeadLetters(source, partition, lake)
         self._mark = mark_of(source, partition)
-        self._screen = Screen(source, partition, quarantined={})
 
-    def place(self) -> Place:
-        """How far it came."""
-        return place_in(self._lake, self._source, self._mark)
+    def progress(self) -> Progress:
+        """The stored progress, with the dead letters that an interrupted ``add`` has left."""
+        progress = progress_in(self._lake, self.source, self._mark)
+        if progress.has_history or not progress.topic:
+            return progress
+        counts = progress.counts
+        for page in self.letters.pages(counts.next_letter):
+            for number, message in page.items():
+                progress.cursors[message.partition].set_aside.append(message.offset)
+                counts.messages += number + 1 - counts.dead_letters
+                counts.dead_letters = number + 1
+        return progress
 
-    def add(self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: Place) -> None:
-        """Adds the rows of messages with these times, and notes that all before ``to`` are there.
-
-        They became known at that time, or when they say. What is no event becomes a dead letter.
-        """
-        read = {str(partition): at for partition, at in to.next.items()}
-        mark = orjson.dumps({"topic": to.topic, "next": read, "whole": to.is_whole}).decode()
-        self._lake.create(source_table(self._source))
-        rows_of_table: Any = []
+    def add(self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: Progress) -> None:
+        """Adds the rows of messages with these times, together with the progress after them."""
+        mark = orjson.dumps(to.to_data())
+        self._lake.create(source_table(self.source))
+        accepted: Any = []
         if rows:
             known = zip(rows, times, strict=True)
-            events = [Event(n, self._known_at(*each), each[0]) for n, each in enumerate(known)]
-            block = self._screen(events)
-            letters = block.letters(str(self._source.topic)).drop_columns([PARTITION, OFFSET])
+            block = self.screen([Event(n, self.known_at(*e), e[0]) for n, e in enumerate(known)])
+            letters = block.letters(str(self.source.topic)).drop_columns([PARTITION, OFFSET])
             if letters.num_rows:
-                store_dead_letters(self._lake, self._source, [letters], f"{self._mark}{mark}")
-            rows_of_table = [block.accepted.drop_columns([PARTITION, OFFSET])]
-        self._lake.append(self._source.table, rows_of_table, summary={self._mark: mark})
+                self._lake.create(letter_table(self.source))
+                digest = f"{self._mark}.{sha256(mark).hexdigest()}"
+                store_dead_letters(self._lake, self.source, [letters], digest)
+            accepted = [block.accepted.drop_columns([PARTITION, OFFSET])]
+        self._lake.append(self.source.table, accepted, summary={self._mark: mark.decode()})
 
-    def _known_at(self, row: Mapping[str, Any], at: int) -> int:
+    def known_at(self, row: Mapping[str, Any], appended_at: int) -> int:
+        """When a row became known: at the time that it states, or else at its append."""
         declared = None
-        if self._source.available_at != APPENDED:
-            declared = row.get(self._source.available_at)
-        return min(declared or at, self._clock.now())
+        if self.source.available_at != APPENDED:
+            declared = row.get(self.source.available_at)
+        return min(appended_at if declared is None else declared, self.clock.now())
 
 
 def wait_for_history(lake: Lake, source: Source, patience_s: float) -> None:
@@ -71,15 +81,15 @@ def wait_for_history(lake: Lake, source: Source, patience_s: float) -> None:
     Raises Unavailable if it does not go on for so long.
     """
     marks = [mark_of(source, p) for p in range(source.partitions if source.topic else 0)]
-    seen, limit = list[Place](), time.monotonic() + patience_s
+    seen, limit = list[Progress](), time.monotonic() + patience_s
     while True:
-        places = [place_in(lake, source, mark) for mark in marks]
-        if all(place.is_whole for place in places):
+        places = [progress_in(lake, source, mark) for mark in marks]
+        if all(place.has_history for place in places):
             return
         if places != seen:
             seen, limit = places, time.monotonic() + patience_s
         if time.monotonic() > limit:
-            what = f"what {source.topic} had before does not come"
+            what = f"the earlier messages of {source.topic} have not all been read"
             raise Unavailable(what, "See why: tondo status")
         time.sleep(_PAUSE_S)
 
@@ -89,12 +99,11 @@ def mark_of(source: Source, partition: int) -> str:
     return f"{MARK}{source.stream}.{partition}.topic"
 
 
-def place_in(lake: Lake, source: Source, mark: str) -> Place:
+def progress_in(lake: Lake, source: Source, mark: str) -> Progress:
     """What a mark says; nothing if there is none."""
     if source.table not in lake.tables():
-        return Place()
+        return Progress()
     found = lake.describe(source.table).summary.get(mark)
     if found is None:
-        return Place()
-    data = orjson.loads(found)
-    return Place(data["topic"], {int(p): at for p, at in data["next"].items()}, data["whole"])
+        return Progress()
+    return Progress.from_data(orjson.loads(found))

@@ -1,0 +1,99 @@
+"""The actor that copies a topic for a stream worker, so that they do not share an interpreter."""
+
+from __future__ import annotations
+
+import gc
+import threading
+from contextlib import suppress
+from typing import Any
+
+import ray
+from ray.exceptions import GetTimeoutError, RayActorError, RayTaskError
+
+from tondo.actors.detached import on_node
+from tondo.actors.online.feeding import Feeding, OpenFeed
+from tondo.features.errors import BadInput, TondoError, Unavailable
+from tondo.features.sources import Source
+from tondo.features.stream.landing import ALLOCATIONS
+
+_PATIENCE_S = 20.0
+
+
+class TopicCopier(Feeding):
+    """A Feeding in a process of its own. Ray ends it if its worker dies."""
+
+    def __init__(self, name: str, open_feed: OpenFeed, source: Source, worker: Any) -> None:
+        gc.set_threshold(ALLOCATIONS)
+        super().__init__(name, open_feed, source, lambda: worker.wake.remote())
+
+
+class CopierClient:
+    """A worker's handle on its TopicCopier, which it replaces if that dies."""
+
+    def __init__(self, name: str, open_feed: OpenFeed) -> None:
+        self._name, self._open_feed = name, open_feed
+        self._source: Source | None = None
+        self._actor: Any = None
+        self._pending: Any = None
+        self._report: dict[str, Any] = {}
+        self._lock = threading.RLock()
+
+    def follow(self, source: Source) -> None:
+        """Copies the source's topic with this definition from now on, if it has one."""
+        with self._lock:
+            self._source = source
+            if source.topic is None:
+                self.close()
+            elif self._actor is None:
+                self._start()
+            else:
+                try:
+                    self.call("restart", source, timeout=_PATIENCE_S)
+                except Unavailable:
+                    self._start()
+
+    def poll(self) -> dict[str, Any]:
+        """The latest report, without waiting for a new one; empty without a topic."""
+        with self._lock:
+            if self._actor is None:
+                return {}
+            try:
+                self._report |= ray.get(self._pending, timeout=0)
+                self._pending = self._actor.report.remote()
+            except GetTimeoutError:
+                pass
+            except RayActorError:
+                self._report["failing"] = "the process that copies the topic has died"
+                self._start()
+            return dict(self._report)
+
+    def call(self, method: str, *arguments: Any, timeout: float | None = None) -> Any:
+        """The result of a method of the copier. Raises its error, or Unavailable."""
+        if (actor := self._actor) is None:
+            raise BadInput(f"{self._name} does not follow a topic", "Run tondo status.")
+        try:
+            return ray.get(getattr(actor, method).remote(*arguments), timeout=timeout)
+        except RayTaskError as error:
+            raise error.cause from None
+        except (GetTimeoutError, RayActorError):
+            raise Unavailable("the topic is not being read", "See why: tondo status") from None
+
+    def close(self) -> None:
+        """Ends the copier after its step in progress."""
+        with self._lock:
+            if self._actor is not None:
+                with suppress(TondoError):
+                    self.call("close", timeout=_PATIENCE_S)
+                ray.kill(self._actor)
+            self._actor = None
+
+    def _start(self) -> None:
+        if self._actor is not None:
+            ray.kill(self._actor)
+        context = ray.get_runtime_context()
+        here = on_node(context.get_node_id(), soft=False)
+        copier: Any = ray.remote(TopicCopier)
+        self._actor = copier.options(
+            num_cpus=0, max_concurrency=16, scheduling_strategy=here, enable_task_events=False
+        ).remote(self._name, self._open_feed, self._source, context.current_actor)
+        self._pending = self._actor.report.remote()

@@ -1,0 +1,55 @@
+"""Finds an entity in the raw bytes that dead letters keep of Kafka messages."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+import pyarrow as pa
+
+from tondo.app.erasure.matching import KeyMatcher, Match
+from tondo.features.stream.message_letters import MESSAGE, RAW, raw_bytes
+from tondo.features.subject import Subject
+
+
+def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
+    """Whether a row of the log is a dead letter whose message mentions the subject."""
+    return MESSAGE in row and _mentions(subject, {**row, **raw_bytes(row[MESSAGE])})
+
+
+def in_stored_messages(subject: Subject, letters: pa.Table) -> pa.Array:
+    """Which dead letters have a message that mentions the subject."""
+    return pa.array([_mentions(subject, row) for row in letters.to_pylist()], pa.bool_())
+
+
+def _mentions(subject: Subject, letter: Mapping[str, Any]) -> bool:
+    # A number may also be an amount, so it only counts if the letter's own key is unknown.
+    is_numeric = all(str(part).lstrip("-").isdecimal() for part in subject.values)
+    has_key = all(letter.get(name) is not None for names in subject.columns for name in names)
+    if not subject.columns or (is_numeric and has_key):
+        return False
+    parts = [letter[name] for name in RAW if letter.get(name)]
+    return all(any(_contains(data, value) for data in parts) for value in subject.values)
+
+
+def _contains(data: bytes, value: Any) -> bool:
+    text = str(value)
+    forms = [text, json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1]]
+    if KeyMatcher([form.encode() for form in forms]).match(data) is Match.KEY:
+        return True
+    if not _is_binary(data):
+        return False
+    if isinstance(value, int):  # as Avro and Protobuf write it
+        return _varint(value << 1 ^ value >> 63) in data or _varint(value % 2**64) in data
+    encoded = text.encode()
+    return any(_varint(factor * len(encoded)) + encoded in data for factor in (1, 2))
+
+
+def _is_binary(data: bytes) -> bool:
+    text = "".join(data.decode(errors="surrogateescape").split())
+    return not (text.isprintable() or text.startswith('{"'))
+
+
+def _varint(number: int) -> bytes:
+    return bytes([number]) if number < 128 else bytes([number & 127 | 128]) + _varint(number >> 7)

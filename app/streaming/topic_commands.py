@@ -1,0 +1,59 @@
+"""Replays the dead letters of a topic, and resumes a stream that has stopped."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any
+
+from tondo.app.control.plane import stream_actors
+from tondo.app.errors import BadInput, Unavailable
+from tondo.app.platform.cluster import connect
+from tondo.app.platform.compose import Platform
+from tondo.app.streaming.processors import running_actor
+from tondo.features.sources import Source
+
+
+def replay(platform: Platform, name: str) -> dict[str, Any]:
+    """Turns the dead letters that now fit into events."""
+    results = _ask_workers(platform, name, "replay")
+    reasons = sum((Counter[str](each["reasons"]) for each in results), Counter[str]())
+    return {
+        "source": name,
+        "replayed": sum(each["replayed"] for each in results),
+        "left": sum(each["left"] for each in results),
+        "reasons": [{"reason": text, "messages": count} for text, count in reasons.most_common()],
+    }
+
+
+def resume(platform: Platform, name: str, start: str) -> dict[str, Any]:
+    """Lets all partitions continue. Raises BadInput, and changes none, if one of them cannot."""
+    if not any(_ask_workers(platform, name, "resume", start, dry_run=True)) and start:
+        raise BadInput(
+            f"the offsets of {name} are still valid, and moving them would lose or repeat messages",
+            "Leave out --from.",
+        )
+    results = _ask_workers(platform, name, "resume", start)
+    return {"source": name, "actions": [text for actions in results for text in actions]}
+
+
+def _ask_workers(
+    platform: Platform, name: str, method: str, *arguments: Any, **options: Any
+) -> list[Any]:
+    with platform.catalog() as catalog:
+        source = catalog.get("Source", name).resource.definition
+    if not isinstance(source, Source) or source.topic is None:
+        raise BadInput(
+            f"{name} does not follow a Kafka topic",
+            "Correct its rejected rows, and load or send them again.",
+        )
+    cluster = platform.cluster()
+    if cluster is None or not cluster.alive():
+        raise Unavailable("the platform is not running", "Start it: tondo up")
+    ray = connect(cluster)
+    workers = [running_actor(ray, actor) for actor in stream_actors(source)]
+    try:
+        return list(ray.get([getattr(w, method).remote(*arguments, **options) for w in workers]))
+    except ray.exceptions.RayTaskError as error:
+        raise error.cause from None
+    except ray.exceptions.RayActorError:
+        raise Unavailable(f"a worker of {name} has stopped", "Run the command again.") from None

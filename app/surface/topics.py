@@ -1,0 +1,45 @@
+"""``tondo features replay`` and ``resume``, for sources that follow a Kafka topic."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from tondo.app.surface.output import Output, OutputOption, counted, show_one
+from tondo.app.surface.session import here
+
+SourceArgument = Annotated[str, typer.Argument(help="A source that follows a topic.")]
+
+
+def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
+    """Turn a topic's dead letters into events, if they now fit.
+
+    Each counts once, however often you run this.
+    """
+    result = here().replay(source)
+    lines = [f"replayed {counted(result['replayed'], 'dead letter')}; {result['left']:,} left"]
+    lines += [f"  {each['messages']:,}: {each['reason']}" for each in result["reasons"]]
+    show_one(result, output, lambda: "\n".join(lines))
+
+
+def resume(
+    source: SourceArgument,
+    start: Annotated[
+        str,
+        typer.Option(
+            "--from",
+            metavar="POSITION",
+            help="Where to continue if offsets went back or the topic is new: earliest, latest, "
+            "or partitions with offsets, as in 0:120,1:95.",
+        ),
+    ] = "",
+    output: OutputOption = Output.table,
+) -> None:
+    """Continue reading a topic that has stopped.
+
+    Without --from, it sets aside the waiting messages that do not fit, and acknowledges those that
+    retention has removed.
+    """
+    result = here().resume(source, start)
+    show_one(result, output, lambda: "\n".join(result["actions"]) or "nothing to do")

@@ -1,0 +1,62 @@
+"""What a dead letter keeps of its Kafka message, in the log and in the lake."""
+
+from __future__ import annotations
+
+import zlib
+from base64 import b64decode, b64encode
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import pyarrow as pa
+
+from tondo.features.dtypes import to_arrow
+from tondo.features.offline.ingest import dead_letter_table
+from tondo.features.offline.lake import TableSpec
+from tondo.features.sources import Source
+
+MESSAGE = "__message"
+"""The key under which a row of the log has the columns below."""
+TOPIC, TOPIC_PARTITION, TOPIC_OFFSET = "__topic", "__topic_partition", "__topic_offset"
+KEY, VALUE, HEADERS, TIME = "__key", "__value", "__headers", "__message_time"
+FEED, NUMBER = "__feed", "__letter"
+"""The stream and its partition, and the number of the dead letter within them."""
+RAW = (KEY, VALUE, HEADERS)
+COLUMNS = pa.schema(
+    {
+        TOPIC: pa.string(),
+        TOPIC_PARTITION: pa.int32(),
+        TOPIC_OFFSET: pa.int64(),
+        TIME: to_arrow("time"),
+        **dict.fromkeys(RAW, pa.binary()),
+        FEED: pa.string(),
+        NUMBER: pa.int64(),
+    }
+)
+
+
+def letter_table(source: Source) -> TableSpec:
+    """The table of a stream's dead letters."""
+    table = dead_letter_table(source)
+    return replace(table, schema=pa.schema([*table.schema, *COLUMNS])) if source.topic else table
+
+
+def pack(data: bytes) -> str:
+    """Bytes as text for the log. Compression keeps a large message within the log's limits."""
+    return b64encode(zlib.compress(data)).decode()
+
+
+def unpack(text: str) -> bytes:
+    """The bytes that were packed."""
+    return zlib.decompress(b64decode(text))
+
+
+def raw_bytes(message: Mapping[str, Any]) -> dict[str, bytes]:
+    """The key, the value and the headers of a message in the log."""
+    return {name: unpack(message[name]) for name in RAW if name in message}
+
+
+def with_messages(letters: pa.Table, messages: Sequence[Mapping[str, Any]]) -> pa.Table:
+    """Dead letters with the columns of their messages, which are null for an empty one."""
+    rows = pa.Table.from_pylist([{**each, **raw_bytes(each)} for each in messages], COLUMNS)
+    return pa.table([*letters.columns, *rows.columns], [*letters.column_names, *COLUMNS.names])

@@ -1,0 +1,127 @@
+"""Decides whether each message is an event, a tombstone or a dead letter, and counts it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from tondo.features.sources import APPENDED
+from tondo.features.stream.log import Event
+from tondo.features.stream.message_letters import MESSAGE
+from tondo.features.stream.screen import ACCEPTED, OUTCOME, PROBLEM
+from tondo.features.stream.topics.conversion import Conversion, Message
+from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.offsets import Stopped, signature
+from tondo.features.stream.topics.progress import Cursor, Progress
+
+MOST_MISFITS = 100
+Row = dict[str, Any]
+
+
+@dataclass(slots=True)
+class Batch:
+    """Rows to store, with the times of their messages, and why no more could be taken."""
+
+    rows: list[Row] = field(default_factory=list)
+    times: list[int] = field(default_factory=list)
+    stop: Stopped | None = None
+
+
+class Accounting:
+    """Turns the messages of one feed into rows."""
+
+    def __init__(self, conversion: Conversion, history: History) -> None:
+        self._conversion, self._history, self._source = conversion, history, history.source
+
+    def convert(self, messages: Sequence[Message], *, is_history: bool) -> list[list[Row]]:
+        """The rows of each message; one with a PROBLEM if it is a dead letter."""
+        converted, source = self._conversion(messages), self._source
+        has_limits = source.lateness is not None or source.available_at != APPENDED
+        # The two images of an update are judged separately later, and cannot be replayed alone.
+        if source.before_image is None and (has_limits or source.expect is not None):
+            now = self._history.clock.now()
+            rows = [
+                (row, self._history.known_at(row, message.time) if is_history else now)
+                for message, some in zip(messages, converted, strict=True)
+                for row in some
+                if PROBLEM not in row
+            ]
+            self._reject(rows)
+        return converted
+
+    def take(self, messages: Sequence[Message], progress: Progress) -> Batch:
+        """The rows of messages up to the first that stops the stream. Advances ``progress``."""
+        batch, counts, last = Batch(), progress.counts, dict[int, Message]()
+        converted = self.convert(messages, is_history=not progress.has_history)
+        stored = {(p, at) for p, cursor in progress.cursors.items() for at in cursor.set_aside}
+        for message, rows in zip(messages, converted, strict=True):
+            partition, offset = message.partition, message.offset
+            cursor = progress.cursors[partition]
+            if offset < cursor.next:
+                if signature(message) == cursor.last:
+                    continue  # it was read again to verify it
+                cursor.rewound = f"has another message at offset {offset} than before"
+                break
+            if not (stored and (partition, offset) in stored):
+                try:
+                    self._count(message, rows, cursor, progress)
+                except Stopped as stop:
+                    batch.stop = stop
+                    break
+                counts.messages += 1
+                batch.rows += rows
+                batch.times += [message.time] * len(rows)
+            cursor.next, last[partition] = offset + 1, message
+        for partition, message in last.items():
+            cursor = progress.cursors[partition]
+            cursor.last = signature(message)
+            cursor.set_aside = [offset for offset in cursor.set_aside if offset >= cursor.next]
+        return batch
+
+    def _count(self, message: Message, rows: list[Row], cursor: Cursor, progress: Progress) -> None:
+        counts = progress.counts
+        if not rows:
+            counts.tombstones += 1
+            return
+        row = rows[0]
+        if PROBLEM in row and OUTCOME not in row:
+            self._extend_run(message, row[PROBLEM], cursor, counts.next_letter)
+        elif cursor.misfits:
+            _end_run(cursor, progress)
+        if PROBLEM in row:
+            row[MESSAGE] = self._history.letters.describe(message, counts.next_letter)
+            counts.dead_letters += 1
+        else:
+            counts.events += 1
+
+    def _extend_run(self, message: Message, reason: str, cursor: Cursor, number: int) -> None:
+        if message.offset < cursor.tolerated_until:
+            return
+        if cursor.misfits >= MOST_MISFITS:
+            name = self._source.name
+            raise Stopped(
+                f"{MOST_MISFITS} messages in a row do not fit {name}, and neither does offset "
+                f"{message.offset} of partition {message.partition}: {reason}",
+                "Correct the source and apply it; they are then read again. To set them aside "
+                f"instead, run `tondo features resume {name}`.",
+            )
+        if not cursor.misfits:
+            cursor.first_misfit = number
+        cursor.misfits += 1
+
+    def _reject(self, rows: Sequence[tuple[Row, int]]) -> None:
+        """Marks the rows that the worker would reject, while their messages are still at hand."""
+        if not rows:
+            return
+        block = self._history.screen([Event(n, at, row) for n, (row, at) in enumerate(rows)])
+        for index, reason in block.reasons.items():
+            if (outcome := int(block.outcomes[index])) != ACCEPTED:
+                rows[index][0].update({PROBLEM: reason, OUTCOME: outcome})
+
+
+def _end_run(cursor: Cursor, progress: Progress) -> None:
+    earlier = progress.replay_from
+    if cursor.misfits >= MOST_MISFITS and (earlier is None or cursor.first_misfit < earlier):
+        progress.replay_from = cursor.first_misfit
+    cursor.misfits = 0

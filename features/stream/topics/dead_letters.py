@@ -1,0 +1,91 @@
+"""Stores messages in dead letters, and reads them back for a replay."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+import orjson
+import pyarrow as pa
+
+from tondo.features.offline.ingest import dead_letter_name
+from tondo.features.offline.lake import Condition, Lake
+from tondo.features.sources import Source
+from tondo.features.stream import message_letters as columns
+from tondo.features.stream.message_letters import pack, unpack
+from tondo.features.stream.topics.conversion import Message
+from tondo.features.stream.topics.place import topic_place
+
+_PAGE = 2_000
+_LAST_TIME = 253_402_300_799_999_999
+
+
+class DeadLetters:
+    """The dead letters of the feed of one log partition, numbered from 0."""
+
+    def __init__(self, source: Source, partition: int, lake: Lake) -> None:
+        self._lake, self._table = lake, dead_letter_name(source)
+        self._feed = f"{source.stream}/{partition}"
+        self._topic = topic_place(source.name, str(source.topic)).topic
+
+    def describe(self, message: Message, number: int) -> dict[str, Any]:
+        """What a dead letter in the log keeps of its message."""
+        headers = [(n, v if v is None else v.decode("latin-1")) for n, v in message.headers]
+        return {
+            columns.TOPIC: self._topic,
+            columns.TOPIC_PARTITION: message.partition,
+            columns.TOPIC_OFFSET: message.offset,
+            columns.TIME: message.time if 0 <= message.time <= _LAST_TIME else None,
+            columns.KEY: pack(message.key),
+            columns.VALUE: pack(message.value or b""),
+            columns.HEADERS: pack(orjson.dumps(headers)),
+            columns.FEED: self._feed,
+            columns.NUMBER: number,
+        }
+
+    def pages(self, first: int, replayed: str = "") -> Iterator[dict[int, Message]]:
+        """The messages in the lake by number, from ``first`` on, apart from the ``replayed``."""
+        if self._table not in self._lake.tables():
+            return
+        if columns.NUMBER not in self._lake.describe(self._table).schema.names:
+            return  # earlier releases did not keep messages
+        bits = unpack(replayed) if replayed else b""
+        stored = self._scan([columns.NUMBER], first).column(0).to_pylist()
+        numbers = sorted(n for n in stored if n // 8 >= len(bits) or not bits[n // 8] >> n % 8 & 1)
+        for start in range(0, len(numbers), _PAGE):
+            page = numbers[start : start + _PAGE]
+            last = Condition(columns.NUMBER, "<=", page[-1])
+            messages = _messages(self._scan(columns.COLUMNS.names, page[0], last))
+            yield {number: messages[number] for number in page if number in messages}
+
+    def _scan(self, names: Sequence[str], first: int, *more: Condition) -> pa.Table:
+        where = [Condition(columns.FEED, "==", self._feed), Condition(columns.NUMBER, ">=", first)]
+        return self._lake.scan(self._table, columns=names, where=[*where, *more])
+
+
+def mark_replayed(replayed: str, numbers: Iterable[int]) -> str:
+    """The bitmap of replayed dead letters, with these numbers too."""
+    bits = bytearray(unpack(replayed) if replayed else b"")
+    for number in numbers:
+        bits.extend(bytes(max(0, number // 8 + 1 - len(bits))))
+        bits[number // 8] |= 1 << number % 8
+    return pack(bytes(bits))
+
+
+def _messages(letters: pa.Table) -> dict[int, Message]:
+    times = letters[columns.TIME].cast(pa.int64()).fill_null(_LAST_TIME + 1).to_pylist()
+    return {
+        row[columns.NUMBER]: Message(
+            row[columns.TOPIC_PARTITION],
+            row[columns.TOPIC_OFFSET],
+            time,
+            False,
+            row[columns.KEY],
+            row[columns.VALUE],
+            [
+                (name, value if value is None else value.encode("latin-1"))
+                for name, value in orjson.loads(row[columns.HEADERS])
+            ],
+        )
+        for row, time in zip(letters.to_pylist(), times, strict=True)
+    }

@@ -1,0 +1,107 @@
+"""Compares a feed's positions with the topic, and moves them when an operator says where to."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from zlib import crc32
+
+from tondo.features.errors import BadInput
+from tondo.features.sources import Source
+from tondo.features.stream.topics.conversion import Message
+from tondo.features.stream.topics.progress import Cursor, Progress
+
+EARLIEST, LATEST = "earliest", "latest"
+Ends = Mapping[int, tuple[int, int]]
+"""For each partition, its first offset and the one after its last."""
+
+
+class Stopped(BadInput):
+    """The stream cannot continue until its source changes, or somebody resumes it."""
+
+
+def signature(message: Message) -> list[int]:
+    """A message's offset, and a checksum that tells it from another one at that offset."""
+    return [message.offset, crc32(message.value or b"", crc32(b"%d" % message.time + message.key))]
+
+
+def compare(progress: Progress, ends: Ends) -> None:
+    """Adds new partitions, and records messages that were removed or offsets that went back."""
+    for partition, (first, end) in ends.items():
+        is_added = 0 < progress.partitions <= partition
+        cursor = progress.cursors.setdefault(partition, Cursor(0 if is_added else first))
+        if cursor.next > end and not cursor.rewound:
+            cursor.rewound = f"ended at offset {end}, but had been read up to {cursor.next}"
+        if cursor.next < first and not cursor.rewound:
+            progress.gap = (
+                f"offsets {cursor.next} to {first - 1} of partition {partition} were removed "
+                "before they were read"
+            )
+            _skip_to(first, cursor, progress)
+
+
+def require_continuity(source: Source, progress: Progress, topic: str) -> None:
+    """Raises Stopped if the stored positions no longer mean the same messages."""
+    command = f"tondo features resume {source.name} --from"
+    if progress.topic != topic:
+        raise Stopped(
+            f"{source.topic} is not the topic that was read before: it was recreated or replaced",
+            f"If all its messages are new, run `{command} {EARLIEST}`. If they are copies of "
+            f"earlier ones, run `{command} {LATEST}`.",
+        )
+    for partition, cursor in progress.cursors.items():
+        if cursor.rewound:
+            raise Stopped(
+                f"offsets went back: partition {partition} {cursor.rewound}",
+                f"Name the first new message with `{command} {partition}:OFFSET`, or skip all "
+                f"that are there with `{command} {LATEST}`.",
+            )
+
+
+def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str) -> list[str]:
+    """Moves the positions that are no longer valid to ``start``, and says what it did.
+
+    Raises BadInput if ``start`` does not fit them.
+    """
+    named, is_new = named_offsets(start), progress.topic != topic
+    if is_new:
+        progress.topic = topic
+        progress.cursors = {partition: Cursor(first) for partition, (first, _) in ends.items()}
+    moves = []
+    for partition in [p for p, cursor in progress.cursors.items() if is_new or cursor.rewound]:
+        first, end = ends[partition]
+        offset = {EARLIEST: first, LATEST: end}.get(start, named.get(partition, -1))
+        if not first <= offset <= end:
+            raise BadInput(
+                f"partition {partition} needs an offset from {first} to {end}",
+                f"Add one to --from, as in {partition}:{end}.",
+            )
+        if start == EARLIEST and not (is_new or source.id_columns):
+            raise BadInput(
+                f"{source.name} has no event_id, so messages that are read again would count twice",
+                f"If the partition has only new messages, use --from {partition}:{first}.",
+            )
+        _skip_to(offset, progress.cursors[partition], progress)
+        progress.cursors[partition] = Cursor(offset)
+        moves.append(f"partition {partition} continues at offset {offset}")
+    return moves or (["the new topic is followed"] if is_new else [])
+
+
+def named_offsets(start: str) -> dict[int, int]:
+    """The offsets by partition in a text such as ``0:120,1:95``. Raises BadInput."""
+    if start in ("", EARLIEST, LATEST):
+        return {}
+    pairs = re.findall(r"(\d+):(\d+)", start)
+    offsets = {int(partition): int(offset) for partition, offset in pairs}
+    if not re.fullmatch(r"\d+:\d+(,\d+:\d+)*", start) or len(offsets) < len(pairs):
+        raise BadInput(
+            f"{start!r} is not a position in a topic",
+            f"Use {EARLIEST}, {LATEST}, or one offset for each partition, as in 0:120,1:95.",
+        )
+    return offsets
+
+
+def _skip_to(offset: int, cursor: Cursor, progress: Progress) -> None:
+    counted = sum(cursor.next <= each < offset for each in cursor.set_aside)
+    progress.counts.unread += max(0, offset - cursor.next) - counted
+    cursor.next = offset
