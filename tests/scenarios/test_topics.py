@@ -63,7 +63,7 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
             return bool(found == {"bazaar__purchases": count, "bazaar__amount": 2.0 * count})
 
         def shows(command: str, text: str) -> None:
-            arguments = platform.python, "-m", "tondo", command
+            arguments = platform.python, "-m", "tondo", *command.split()
             assert_eventually(lambda: text in platform.run(*arguments).stdout, 90, text)
 
         buy(300)
@@ -79,7 +79,7 @@ def test_a_topic_feeds_features(platform: Installation, tmp_path: Path) -> None:
         buy(50)
         assert_eventually(lambda: has(400), RECOVERY_S, "the next worker goes on")
         buy(120, size="XL")
-        shows("alerts", "100 messages in a row do not fit")
+        shows("alerts list", "100 messages in a row do not fit")
         shows("status", "502 messages = 400 events + 0 tombstones + 102 dead letters")
         definitions.write_text(definitions.read_text().replace('"size": int, ', ""))
         platform.tondo("apply", str(tmp_path / "bazaar"), "--yes")
