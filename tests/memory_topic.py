@@ -2,6 +2,7 @@
 
 import json
 from collections import Counter
+from contextlib import suppress
 from datetime import datetime
 
 from tests.memory_log import MemoryLog
@@ -68,6 +69,7 @@ class Topic:
         number = self.partitions[partition][offset]
         kind = self.kinds[number]
         row = json.dumps({"id": number, "at": AT, "size": "XL" if kind == "fixable" else 1})
+        row = row.replace("size", "SIZE") if kind == "renamed" else row
         value = {"garbage": b"\xff?", "tombstone": None}.get(kind, row.encode())
         return Message(partition, offset, AT * 1_000, self.is_appended, b"%d" % number, value)
 
@@ -155,6 +157,7 @@ class Pipeline:
             self.feeds = [self._feed(partition) for partition in partitions]
         for partition, feed in enumerate(self.feeds):
             if action == "step":
+                self._replay_run(partition)
                 self._step(feed)
             elif action == "replay":
                 self._land(partition)
@@ -166,8 +169,9 @@ class Pipeline:
 
     def drain(self):
         """Reads the topic to its end with the first feed, lands that, and returns the feed."""
-        for _ in range(len(self.topic.kinds) // 3 + 3):
+        for _ in range(len(self.topic.kinds) // 3 + 6):
             self.feeds[0].step()
+            self._replay_run(0)
         self._land(0)
         return self.feeds[0]
 
@@ -196,10 +200,20 @@ class Pipeline:
         conversion = Conversion(self.source, decoder(None))
         return TopicFeed(self.log, partition, MemoryReader(self.topic), conversion, history)
 
+    def _replay_run(self, partition):
+        if (first := self.feeds[partition].report().get("replay_from")) is not None:
+            self._land(partition)
+            self.feeds[partition].replay(first)
+
     def _step(self, feed):
         try:
             feed.step()
-        except Stopped:
+        except Stopped as stop:
+            if "in a row" in stop.what:
+                if self.source is CORRECTED:  # until then, the operator is working on a fix
+                    with suppress(Stopped):
+                        feed.resume()
+                return
             for partition in range(self.log.partitions):
                 self._land(partition)
             seen = {None, *self.events(), *self.erased, *self.letter_ids()}

@@ -9,6 +9,7 @@ from functools import cached_property
 from tondo.app.control.dependents import needs_of
 from tondo.app.control.resources import Resource
 from tondo.app.control.source_changes import reinterpretations
+from tondo.app.control.topic_warnings import topic_warnings
 from tondo.features.definitions import Entity, FeatureView, Source
 from tondo.features.durations import duration
 from tondo.features.expecting import Expect
@@ -92,8 +93,10 @@ class Consequences:
             yield _how_to_reload(new)
 
     def warnings(self, touched: Collection[str]) -> Iterator[str]:
-        """Deprecated views that are still read, if the view or a reader is in ``touched``."""
+        """Risky uses of topics and deprecated views that concern a resource in ``touched``."""
         for resource in self.resources:
+            if resource.address in touched and resource.kind in ("Source", "FeatureView"):
+                yield from topic_warnings(resource.definition)
             why = resource.spec.get("definition", {}).get("deprecated")
             users = sorted(self._visible_readers(resource.address)) if why else []
             if users and not {resource.address, *users}.isdisjoint(touched):

@@ -118,7 +118,7 @@ class Outages:
         problems = {
             name: str(problem)
             for name, each in health.items()
-            if (problem := each["failing"] or each.get("topic", {}).get("gap"))
+            if (problem := each["failing"] or each.get("topic", {}).get("alert"))
         }
         streams: dict[str, str | Unknown] = {}
         for name, since in self._silent_since.items():

@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Any
 
 from tondo.app.control.plane import stream_actors
-from tondo.app.errors import BadInput, Unavailable
+from tondo.app.errors import BadInput, Conflict, Unavailable
 from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
 from tondo.app.streaming.processors import running_actor
@@ -42,7 +42,7 @@ def _ask_workers(
     with platform.catalog() as catalog:
         source = catalog.get("Source", name).resource.definition
     if not isinstance(source, Source) or source.topic is None:
-        raise BadInput(
+        raise Conflict(
             f"{name} does not follow a Kafka topic",
             "Correct its rejected rows, and load or send them again.",
         )

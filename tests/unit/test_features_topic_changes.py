@@ -67,6 +67,14 @@ def test_an_incomplete_change_is_one_misfit(event: dict[str, Any], reason: str) 
     assert row["id"] == 1
 
 
+def test_a_flattened_delete_is_no_new_row() -> None:
+    """Flattened changes cannot cancel rows."""
+    deleted = {"ts_ms": 1_735_689_600_000, "x": 1, "__deleted": "true"}
+    assert rows_of(deleted) == []
+    assert "ExtractNewRecordState" in rows_of(deleted, before_image="was")[0][PROBLEM]
+    assert rows_of(deleted | {"__deleted": "false"})[0]["x"] == 1
+
+
 def test_a_truncate_is_a_misfit() -> None:
     """It cannot be applied, and must not go unnoticed."""
     (row,) = rows_of(change("t", None, None))
@@ -82,7 +90,7 @@ def test_a_truncate_is_a_misfit() -> None:
         (list(PLACEHOLDER.encode()), list[int], None, FULL),
         ({PLACEHOLDER: PLACEHOLDER}, "map<str,str>", None, FULL),
         ("BOI=", float, None, "decimal.handling.mode"),
-        ("1234", float, None, "decimal.handling.mode"),
+        ("1e34", float, None, "decimal.handling.mode"),
         ({"scale": 2, "value": "BOI="}, float, None, "decimal.handling.mode"),
         (20_000, datetime, None, "schemas.enable"),
         (20_000, datetime, "us", "schemas.enable"),
@@ -106,8 +114,8 @@ def test_doubtful_values_name_a_setting(value: Any, kind: Any, times: Any, setti
     ],
 )
 def test_mysql_values_without_a_schema(value: Any, kind: Any, expected: Any) -> None:
-    """With decimal=, the source says that numbers are sent as text."""
-    (row,) = rows_of(change("c", None, {"x": value}, "mysql"), kind, decimal=".")
+    """Digits in a text column are a number, as in earlier releases."""
+    (row,) = rows_of(change("c", None, {"x": value}, "mysql"), kind)
     assert repr(row["x"]) == repr(expected)
 
 

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from tests.memory_topic import AT, CORRECTED, SOURCE, Pipeline
 from tondo.app.control.reads import addresses_read, is_within
 from tondo.app.control.resources import of_definition
-from tondo.features import DefinitionError, Source, col
+from tondo.app.control.topic_warnings import topic_warnings
+from tondo.features import DefinitionError, Entity, FeatureView, Source, col, last
 from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.stream.screen import POSITIONS
 from tondo.features.stream.topics.offsets import Stopped
@@ -34,7 +35,8 @@ RESETS = ["expire", "truncate", "recreate"]
         max_size=60,
     ),
 )
-@patch("tondo.features.stream.topics.feed._LOOK_S", 0)
+@patch.multiple("tondo.features.stream.topics.feed", _LOOK_S=0, _WAIT_S=0, MOST_MISFITS=3)
+@patch("tondo.features.stream.topics.accounting.MOST_MISFITS", 3)
 def test_the_counts_add_up_and_no_message_counts_twice(partitions, feeds, is_appended, actions):
     """An operator answers each stop with the first offset that is really new."""
     pipeline = Pipeline(partitions, feeds, is_appended=is_appended)
@@ -71,7 +73,7 @@ def test_the_counts_add_up_and_no_message_counts_twice(partitions, feeds, is_app
 
 @pytest.mark.parametrize("is_appended", [False, True])
 def test_a_slow_run_of_misfits_stops_the_stream_across_restarts(is_appended):
-    """Once the source is corrected, the feed asks for a replay of exactly that run."""
+    """Once the source is corrected, exactly that run is replayed, before later messages."""
     pipeline = Pipeline(is_appended=is_appended)
     pipeline.topic.produce("fixable", 1)
     pipeline.topic.produce("good", 1)
@@ -86,8 +88,52 @@ def test_a_slow_run_of_misfits_stops_the_stream_across_restarts(is_appended):
         pipeline.operate("restart")
     pipeline.operate("fix")
     feed = pipeline.drain()
-    assert feed.replay(feed.report()["replay_from"])["replayed"] == 100
-    assert (sorted(pipeline.events()), feed.report()["replay_from"]) == ([*range(1, 107)], None)
+    assert (pipeline.events(), feed.report()["replayed"]) == ([*range(1, 107)], 100)
+
+
+def test_a_run_in_the_history_keeps_its_times():
+    """A source that was wrong at first ends up with the same history as a correct one."""
+    pipeline = Pipeline(2, is_appended=True)
+    for partition in (0, 1):
+        pipeline.topic.produce("fixable", 120, partition)
+    with pytest.raises(Stopped):
+        pipeline.drain()
+    pipeline.operate("fix")
+    pipeline.drain()
+    known = pipeline.lake.scan("lake.orders")["__appended_at"].to_pylist()
+    assert known == [datetime.fromtimestamp(AT / 1_000, UTC)] * 240
+
+
+def test_a_renamed_field_is_counted_and_raises_an_alert():
+    """The alert survives a restart, and ends when the field is back or declared optional."""
+    pipeline = Pipeline()
+    for kind, count, missing, has_alert in [
+        ("renamed", 99, 99, False),
+        ("renamed", 1, 100, True),
+        ("good", 1, 100, False),
+        ("renamed", 100, 200, True),
+    ]:
+        pipeline.topic.produce(kind, count)
+        pipeline.operate("restart")
+        report = pipeline.drain().report()
+        assert (report["missing"], "size" in report["alert"]) == ({"size": missing}, has_alert)
+    pipeline.source = replace(SOURCE, optional=["size"])
+    pipeline.operate("restart")
+    assert not pipeline.drain().report()["alert"]
+
+
+def test_a_plan_warns_about_order_and_ids():
+    """Following the hint ends the warning."""
+    source = replace(SOURCE, schema={**SOURCE.given_columns, "kafka.offset": int})
+
+    def warnings(**options):
+        changed, entity = replace(source, **options), Entity("order", key="id", type=int)
+        view = FeatureView("v", entity=entity, source=changed, features={"n": last(col("size"))})
+        return " ".join([*topic_warnings(changed), *topic_warnings(view)])
+
+    assert 'sequence="kafka.offset"' in warnings()
+    assert "partitions=1" in warnings(sequence="kafka.offset", event_id="id", partitions=2)
+    assert not warnings(sequence="kafka.offset", event_id="id")
 
 
 @pytest.mark.parametrize("is_appended", [False, True])
@@ -188,14 +234,14 @@ def test_a_gap_is_reported_until_it_is_acknowledged():
     """Messages that expired before the first connection are no gap."""
     pipeline = Pipeline()
     for _ in range(2):
-        assert not pipeline.feeds[0].report().get("gap")
+        assert not pipeline.feeds[0].report().get("alert")
         pipeline.topic.produce("good", 4)
         pipeline.topic.expire()
         pipeline.operate("restart")
         feed = pipeline.drain()
-    assert "offsets 4 to 6 of partition 0" in feed.report()["gap"]
+    assert "offsets 4 to 6 of partition 0" in feed.report()["alert"]
     feed.resume()
-    assert (feed.report()["gap"], feed.report()["unread"], pipeline.events()) == ("", 3, [3, 7])
+    assert (feed.report()["alert"], feed.report()["unread"], pipeline.events()) == ("", 3, [3, 7])
 
 
 def test_new_partitions_are_found():

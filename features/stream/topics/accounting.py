@@ -12,6 +12,7 @@ from tondo.features.stream.message_letters import MESSAGE
 from tondo.features.stream.screen import ACCEPTED, OUTCOME, PROBLEM
 from tondo.features.stream.topics.conversion import Conversion, Message
 from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.missing_fields import count_missing
 from tondo.features.stream.topics.offsets import Stopped, signature
 from tondo.features.stream.topics.progress import Cursor, Progress
 
@@ -64,6 +65,10 @@ class Accounting:
                 cursor.rewound = f"has another message at offset {offset} than before"
                 break
             if not (stored and (partition, offset) in stored):
+                if cursor.misfits >= MOST_MISFITS and rows and not _is_misfit(rows[0]):
+                    # The run is replayed first, so that its messages keep their order.
+                    progress.replay_from, cursor.misfits = cursor.first_misfit, 0
+                    break
                 try:
                     self._count(message, rows, cursor, progress)
                 except Stopped as stop:
@@ -77,6 +82,7 @@ class Accounting:
             cursor = progress.cursors[partition]
             cursor.last = signature(message)
             cursor.set_aside = [offset for offset in cursor.set_aside if offset >= cursor.next]
+        count_missing(self._source, [row for row in batch.rows if PROBLEM not in row], progress)
         return batch
 
     def _count(self, message: Message, rows: list[Row], cursor: Cursor, progress: Progress) -> None:
@@ -85,10 +91,10 @@ class Accounting:
             counts.tombstones += 1
             return
         row = rows[0]
-        if PROBLEM in row and OUTCOME not in row:
+        if _is_misfit(row):
             self._extend_run(message, row[PROBLEM], cursor, counts.next_letter)
-        elif cursor.misfits:
-            _end_run(cursor, progress)
+        else:
+            cursor.misfits = 0
         if PROBLEM in row:
             row[MESSAGE] = self._history.letters.describe(message, counts.next_letter)
             counts.dead_letters += 1
@@ -120,8 +126,6 @@ class Accounting:
                 rows[index][0].update({PROBLEM: reason, OUTCOME: outcome})
 
 
-def _end_run(cursor: Cursor, progress: Progress) -> None:
-    earlier = progress.replay_from
-    if cursor.misfits >= MOST_MISFITS and (earlier is None or cursor.first_misfit < earlier):
-        progress.replay_from = cursor.first_misfit
-    cursor.misfits = 0
+def _is_misfit(row: Row) -> bool:
+    """Whether a message could not be read, as opposed to one that is late or breaks a rule."""
+    return PROBLEM in row and OUTCOME not in row

@@ -74,6 +74,16 @@ class Changes:
             {**metadata, **row, self._flag: old} for row, old in images if row is not None
         ], None
 
+    def flat_rows(self, row: Row) -> tuple[list[Row], Refused | None]:
+        """Like ``rows``, for a change that ExtractNewRecordState has flattened."""
+        is_delete = row.get("__deleted") in ("true", True) or row.get("__op") == "d"
+        if self._flag is None:
+            return ([] if is_delete else [row]), None
+        if self._flag not in row and (is_delete or row.get("__op") == "u"):
+            hint = "Remove the transform ExtractNewRecordState."
+            return [row], Refused("before_image needs the whole change event", hint)
+        return [row], None
+
     def _missing_row(self, change: Row, before: Row | None, after: Row | None) -> Refused | None:
         operation = change["op"]
         if operation == "t":

@@ -123,7 +123,8 @@ def _are_typed(dtype: DType, kind: type, values: list[Any]) -> bool:
 
 
 def _unless_base64(value: Any) -> Any:
-    if isinstance(value, str) and _BASE64.fullmatch(value):
+    # Digits alone are base64 for very few decimals, whose neighbours would stop the stream.
+    if isinstance(value, str) and _BASE64.fullmatch(value) and not value.isdecimal():
         return Refused(f"{value!r} may be a decimal in base64, of unknown scale", _DECIMAL_HINT)
     return value
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from functools import partial
 from itertools import repeat
+from types import NoneType
 from typing import Any, NamedTuple
 
 from tondo.features.errors import BadInput, Unavailable
@@ -56,8 +57,10 @@ class Conversion:
     def __call__(self, messages: Sequence[Message]) -> list[list[Row]]:
         """The rows of each message, in the source's types; none for a tombstone.
 
-        A message that does not fit has exactly one row, with the reason in ``PROBLEM`` and the
-        values that could be read. Raises Unavailable if the schema registry cannot be used.
+        Rows leave out the fields that their message lacks. A message that does not fit has exactly
+        one row, with the reason in ``PROBLEM`` and the values that could be read.
+
+        Raises Unavailable if the schema registry cannot be used.
         """
         self._decode.forget_failures()
         rows, tables, ends = list[Row](), list[Encoding | None](), list[int]()
@@ -86,6 +89,9 @@ class Conversion:
                 return [], None, None
             if not isinstance(value, dict):
                 raise BadInput(f"it is a {type(value).__name__}, not an object")
+            if "__deleted" in value or "__op" in value:
+                rows, problem = self._changes.flat_rows(value)
+                return rows, None, problem
             if "op" not in value or not is_change(value):
                 return [value], None, None
             keys = partial(self._key_columns, message)
@@ -106,20 +112,25 @@ class Conversion:
             return ()
         return key if isinstance(key, dict) else ()
 
-    def _typed(self, table: Encoding | None, rows: list[Row]) -> list[Row]:
+    def _typed(self, table: Encoding | None, records: list[Row]) -> list[Row]:
         if table not in self._readers:
             self._readers[table] = [
                 ColumnReader(name, dtype, self._source.format, table)
                 for name, dtype in self._fields.items()
             ]
-        columns = [read(rows) for read in self._readers[table]]
+        columns = [read(records) for read in self._readers[table]]
         rows = list(map(dict, map(zip, repeat(self._fields), zip(*columns, strict=True))))
         for name, values in zip(self._fields, columns, strict=True):
-            if Refused in set(map(type, values)):
+            kinds = set(map(type, values))
+            if Refused in kinds:
                 _mark_refused(rows, name)
+            if NoneType in kinds:
+                for row, record in zip(rows, records, strict=True):
+                    if not _has_field(record, name):
+                        del row[name]
         event_time = self._source.event_time
         for row in rows:
-            if row[event_time] is None:
+            if row.get(event_time) is None:
                 row.setdefault(PROBLEM, _reason(f"no {event_time}", _NO_TIME_HINT))
         return rows
 
@@ -131,6 +142,15 @@ def _metadata(message: Message) -> dict[str, Any]:
         "partition": message.partition,
         "time": Micros(message.time) if message.time > 0 else None,
     }
+
+
+def _has_field(record: Row, name: str) -> bool:
+    """Whether a record has a field, which may be nested, or an explicit null in its place."""
+    if name in record:
+        return True
+    top, _, rest = name.partition(".")
+    inner = record.get(top)
+    return _has_field(inner, rest) if isinstance(inner, dict) else top in record and inner is None
 
 
 def _mark_refused(rows: list[Row], name: str) -> None:

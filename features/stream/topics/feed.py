@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import deepcopy
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any, Protocol
 
 from tondo.features.errors import Conflict, Unavailable
@@ -23,6 +23,7 @@ from tondo.features.stream.topics.accounting import MOST_MISFITS, Accounting, Ba
 from tondo.features.stream.topics.conversion import Conversion, Message
 from tondo.features.stream.topics.dead_letters import mark_replayed
 from tondo.features.stream.topics.history import History
+from tondo.features.stream.topics.missing_fields import missing_alert, missing_counts
 from tondo.features.stream.topics.progress import Progress
 
 _MOST, _MOST_OF_HISTORY = 2_000, 100_000
@@ -75,6 +76,8 @@ class TopicFeed:
     @property
     def is_reading(self) -> bool:
         """Whether it has passed a message, or reached the end, since it connected."""
+        if self._progress.replay_from is not None:
+            return True
         has_moved = self._progress.positions != self._started_at
         return self._is_connected and (has_moved or self._reader.is_at_end())
 
@@ -86,6 +89,12 @@ class TopicFeed:
         with self._reconnecting_after_errors():
             if not self._is_connected:
                 self._connect()
+            if (first := self._progress.replay_from) is not None:
+                if self._progress.has_history:
+                    time.sleep(_WAIT_S)  # the worker lands the run, and then calls replay
+                else:
+                    self._replay_from(first)
+                return 0
             messages = self._reader.read(_MOST, _WAIT_S)
             if self._has_changed(is_idle=not messages):  # they may be from another topic
                 self._connect()
@@ -95,6 +104,8 @@ class TopicFeed:
                     self._add_to_history(messages)
                     return 0
                 self._copy(self._waiting, {}, ends_history=True)
+                if not self._is_connected:
+                    return 0
             return self._copy(messages, self._reader.reached())
 
     def replay(self, first: int = 0) -> dict[str, Any]:
@@ -106,16 +117,11 @@ class TopicFeed:
             self.settle()
             if not self._progress.has_history:
                 raise Unavailable("the topic's history is still being read", "Run tondo status.")
-            before, reasons = self._progress.counts.replayed, Counter[str]()
-            for page in self._history.letters.pages(first, self._progress.replayed):
-                reasons.update(self._replay(page))
-            progress = deepcopy(self._progress)
-            if progress.replay_from is not None and first <= progress.replay_from:
-                progress.replay_from = None
-            self._save(progress)
+            before = self._progress.counts.replayed
+            reasons = self._replay_from(first)
         return {
-            "replayed": progress.counts.replayed - before,
-            "left": progress.counts.dead_letters,
+            "replayed": self._progress.counts.replayed - before,
+            "left": self._progress.counts.dead_letters,
             "reasons": dict(reasons.most_common(_MOST_REASONS)),
         }
 
@@ -145,7 +151,7 @@ class TopicFeed:
         return actions
 
     def report(self) -> dict[str, Any]:
-        """The counts, a ``gap`` to acknowledge, and the dead letter to ``replay_from``.
+        """The counts, an ``alert``, and the dead letter to ``replay_from``.
 
         It is empty until the stored progress has been read.
         """
@@ -155,7 +161,12 @@ class TopicFeed:
             f"{progress.gap}. Load their rows from a file if you have them, and run "
             f"`tondo features resume {self._source.name}` to end this alert."
         )
-        report = {**asdict(progress.counts), "gap": gap, "replay_from": replay_from}
+        report = {
+            **asdict(progress.counts),
+            "missing": missing_counts(self._source, progress),
+            "alert": " ".join(filter(None, [gap, missing_alert(self._source, progress)])),
+            "replay_from": replay_from,
+        }
         return report if progress.topic else {}
 
     def settle(self) -> None:
@@ -189,7 +200,9 @@ class TopicFeed:
     ) -> int:
         progress, self._waiting = deepcopy(self._progress), []
         batch = self._accounting.take(messages, progress)
-        if not (batch.stop or any(cursor.rewound for cursor in progress.cursors.values())):
+        if progress.replay_from is not None:
+            self._is_connected = False  # the rest of the messages is read again after the replay
+        elif not (batch.stop or any(cursor.rewound for cursor in progress.cursors.values())):
             progress.has_history |= ends_history
             for partition, cursor in progress.cursors.items():
                 cursor.next = max(cursor.next, reached.get(partition, 0))
@@ -201,16 +214,26 @@ class TopicFeed:
             raise batch.stop
         return len(batch.rows)
 
+    def _replay_from(self, first: int) -> Counter[str]:
+        """Replays the dead letters from a number on, and counts why the others do not fit."""
+        reasons = Counter[str]()
+        for page in self._history.letters.pages(first, self._progress.replayed):
+            reasons.update(self._replay(page))
+        if self._progress.replay_from is not None and first <= self._progress.replay_from:
+            self._save(replace(self._progress, replay_from=None))
+        return reasons
+
     def _replay(self, page: Mapping[int, Message]) -> list[str]:
         """Copies the messages that fit, and returns the reasons for the others."""
         progress, batch, numbers, reasons = deepcopy(self._progress), Batch(), [], []
-        converted = self._accounting.convert([*page.values()], is_history=False)
+        converted = self._accounting.convert([*page.values()], is_history=not progress.has_history)
         for number, rows in zip(page, converted, strict=True):
             if rows and PROBLEM in rows[0]:
                 reasons.append(rows[0][PROBLEM])
                 continue
             numbers.append(number)
             batch.rows += rows
+            batch.times += [page[number].time] * len(rows)
             progress.counts.events += bool(rows)
             progress.counts.tombstones += not rows
         if numbers:

@@ -47,8 +47,9 @@ class History:
         for page in self.letters.pages(counts.next_letter):
             for number, message in page.items():
                 progress.cursors[message.partition].set_aside.append(message.offset)
-                counts.messages += number + 1 - counts.dead_letters
-                counts.dead_letters = number + 1
+                added = number + 1 - counts.next_letter
+                counts.messages += added
+                counts.dead_letters += added
         return progress
 
     def add(self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: Progress) -> None:

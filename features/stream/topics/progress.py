@@ -68,9 +68,13 @@ class Progress:
     replayed: str = ""
     """A packed bitmap of the numbers of replayed dead letters."""
     replay_from: int | None = None
-    """The first dead letter of a run that stopped the stream, once the stream has recovered."""
+    """The first dead letter of a run that must be replayed before the stream continues."""
     partitions: int = 0
     """How many partitions the topic had; 0 if unknown."""
+    missing: dict[str, int] = field(default_factory=dict)
+    """How many events lacked each field."""
+    missing_runs: dict[str, int] = field(default_factory=dict)
+    """How many of the latest events in a row lacked it."""
 
     @property
     def positions(self) -> dict[int, int]:

@@ -1,0 +1,43 @@
+"""Warns about definitions that rely on guarantees which a Kafka topic does not give."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tondo.features.definitions import FeatureView, Source
+
+
+def topic_warnings(definition: object) -> Iterator[str]:
+    """The warnings for a source that follows a topic, or for a view of one."""
+    if isinstance(definition, Source) and definition.topic:
+        yield from _about_ids(definition)
+    elif isinstance(definition, FeatureView) and definition.source.topic:
+        yield from _about_order(definition)
+
+
+def _about_ids(source: Source) -> Iterator[str]:
+    ids = set(source.id_columns)
+    if ids and source.partitions > 1 and ids.isdisjoint({"kafka.key", "kafka.partition"}):
+        yield (
+            f"source {source.name}: if an event_id is repeated in another partition of the topic, "
+            "it counts twice online until the next materialization. Unless repeated messages "
+            "have the same Kafka key, use partitions=1"
+        )
+    if "kafka.offset" in ids and "kafka.partition" not in ids:
+        yield f"source {source.name}: partitions share offsets. Add kafka.partition to event_id"
+    if ids and source.before_image and source.before_image not in ids:
+        yield (
+            f"source {source.name}: the old and the new row of an update need different ids. For "
+            f"Debezium, add {source.before_image} and the position in the database's log, such as "
+            "source.lsn, to event_id"
+        )
+
+
+def _about_order(view: FeatureView) -> Iterator[str]:
+    ordered = [name for name, each in view.aggregations.items() if each.kind in ("first", "last")]
+    if ordered and view.source.sequence is None:
+        yield (
+            f"view {view.name}: messages with the same {view.source.event_time} may be ordered by "
+            f"value, not as in the topic, which affects {', '.join(ordered)}. Add "
+            f'"kafka.offset": int to the schema of {view.source.name}, and sequence="kafka.offset"'
+        )

@@ -1,0 +1,45 @@
+"""Counts the events that lack a field of the source, as after a producer has renamed it.
+
+Such a field is read as null, because many producers leave out nulls. So it cannot be refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from tondo.features.sources import Source
+from tondo.features.stream.topics.progress import Progress
+
+_LONGEST_RUN = 100
+
+
+def count_missing(source: Source, events: Sequence[Mapping[str, Any]], progress: Progress) -> None:
+    """Adds events, in the order of their arrival, to the counts in ``progress``."""
+    for name in _required(source) if events else ():
+        has_field = [name in event for event in reversed(events)]
+        if count := has_field.count(False):
+            progress.missing[name] = progress.missing.get(name, 0) + count
+        earlier_run = progress.missing_runs.pop(name, 0)
+        if run := earlier_run + count if count == len(events) else has_field.index(True):
+            progress.missing_runs[name] = run
+
+
+def missing_counts(source: Source, progress: Progress) -> dict[str, int]:
+    """How many events lacked each field."""
+    return {name: progress.missing[name] for name in _required(source) if name in progress.missing}
+
+
+def missing_alert(source: Source, progress: Progress) -> str:
+    """The alert for fields that no recent event has; empty if there is none."""
+    names = [n for n in _required(source) if progress.missing_runs.get(n, 0) >= _LONGEST_RUN]
+    if not names:
+        return ""
+    return (
+        f"the last {_LONGEST_RUN} events have no field {', '.join(names)}, so null is stored. "
+        f"Correct the source or the producer. If that is normal, declare optional={names}."
+    )
+
+
+def _required(source: Source) -> list[str]:
+    return [name for name in source.given_columns if name not in (source.optional or ())]
