@@ -229,6 +229,7 @@ def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
     history = History(TOPIC, 0, MemoryLake(), SystemClock())
     gc.set_threshold(ALLOCATIONS)
     with closing(TopicFeed(log, 0, messages, conversion, history)) as feed:
+        feed.settle()  # indexes the existing log, which a copier does only when it starts
         ready.wait()
         while messages.rest:
             feed.step()
