@@ -35,11 +35,11 @@ class Feeding:
         self._retry = threading.Event()
         self._is_closed = False
         self._report: dict[str, Any] = {}
-        self._failing = ""
+        self._failing: str | None = None
         threading.Thread(target=self._run, name=f"{name}:topic", daemon=True).start()
 
     def report(self) -> dict[str, Any]:
-        """The feed's latest report, and the error that it is ``failing`` with."""
+        """The feed's latest report, and the error that it is ``failing`` with; None until known."""
         return {**self._report, "failing": self._failing}
 
     def settle(self) -> None:

@@ -111,7 +111,8 @@ class StreamHealth:
             gauge.set_default_tags(tags)
         self._seen: dict[str, int] = {}
         self._caught_up = now
-        self.latest: dict[str, Any] = {"failing": "", "offset": 0} | dict.fromkeys(descriptions, 0)
+        self.latest: dict[str, Any] = {"failing": "", "offset": 0, "is_starting": True}
+        self.latest |= dict.fromkeys([*descriptions, "duplicates"], 0)
 
     def begin(self, stats: Mapping[str, Any]) -> None:
         """Sets the values from which the counters start."""
@@ -127,7 +128,7 @@ class StreamHealth:
         self._set("quarantined_events", stats["quarantined"])
         if stats["oldest"] is not None:
             self._set("lag_seconds", max(0.0, (now - stats["oldest"]) / SECOND))
-        self.latest["offset"] = stats["offset"]
+        self.latest |= {"offset": stats["offset"], "duplicates": stats["duplicates"]}
 
     def see_backlog(self, events: int, now: int, *, is_cut_off: bool = False) -> None:
         """Updates the number of events that were not read at ``now``."""
@@ -135,10 +136,10 @@ class StreamHealth:
             self._caught_up = now
         self._set("backlog_events", events)
 
-    def beat(self, failing: str, now: int) -> None:
-        """Records a round of the worker. ``failing`` is the error, or empty."""
+    def beat(self, failing: str | None, now: int) -> None:
+        """Records a round of the worker. ``failing`` is the error, empty, or None if unknown."""
         self._set("behind_seconds", max(0.0, (now - self._caught_up) / SECOND))
-        self.latest["failing"] = failing
+        self.latest |= {"failing": failing or "", "is_starting": failing is None}
 
     def _set(self, name: str, value: float) -> None:
         self._gauges[name].set(value)
@@ -200,8 +201,7 @@ class StreamWorker:
     def settled(self) -> int:
         """A time (UTC µs) before which no more messages of a topic will be appended."""
         now = self._clock.now()
-        with self._lock:
-            self._opened()
+        self._ensure_open()
         self._topic.call("settle")
         return now
 
@@ -212,8 +212,7 @@ class StreamWorker:
 
     def resume(self, start: str, dry_run: bool = False) -> list[str]:
         """Lets a stopped topic continue at ``start``, and says what that did."""
-        with self._lock:
-            self._opened()
+        self._ensure_open()
         return list(self._topic.call("resume", start, dry_run))
 
     def refresh(self) -> None:
@@ -294,6 +293,10 @@ class StreamWorker:
                 self._processor.close()
             self._processor = None
 
+    def _ensure_open(self) -> None:
+        with self._lock:
+            self._opened()
+
     def _opened(self) -> StreamProcessor:
         if self._processor is None:
             if self._stop.is_set():
@@ -306,24 +309,25 @@ class StreamWorker:
     def _run(self) -> None:
         while not self._stop.is_set():
             self._wake.clear()
+            failing = self._attempt(self._ensure_open)
             topic_problem = self._watch_topic()
-            failing = self._attempt(self._read_on)
+            failing = failing or self._attempt(self._read_on)
             if time.monotonic() - self._landed_at >= self._land_s:
                 failing = self._attempt(self.land) or failing
             self._health.beat(failing or topic_problem, self._clock.now())
             # Half of the time that an event may wait. The other half is for reading and flushing.
             self._wake.wait(self._flush_s / 2)
 
-    def _watch_topic(self) -> str:
-        """Publishes the counts of the topic, if there is one. Returns what is wrong with it."""
+    def _watch_topic(self) -> str | None:
+        """Publishes the counts of the topic, if any. Returns its problem; None until it is read."""
         report = self._topic.poll()
         failing, first = report.pop("failing", ""), report.pop("replay_from", None)
-        self._is_cut_off = bool(failing)
+        self._is_cut_off = failing != ""
         if report:
             self._health.latest["topic"] = report
         if first is not None and not failing:
             return self._attempt(lambda: self._replay(first))
-        return str(failing)
+        return None if failing is None else str(failing)
 
     def _replay(self, first: int) -> dict[str, Any]:
         self.land()  # dead letters are replayed from the lake

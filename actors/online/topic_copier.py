@@ -65,7 +65,7 @@ class CopierClient:
             except RayActorError:
                 self._report["failing"] = "the process that copies the topic has died"
                 self._start()
-            return dict(self._report)
+            return {"failing": None, **self._report}
 
     def call(self, method: str, *arguments: Any, timeout: float | None = None) -> Any:
         """The result of a method of the copier. Raises its error, or Unavailable."""

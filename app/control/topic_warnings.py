@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from tondo.features.definitions import FeatureView, Source
+
+_ABOUT_THE_CHANGE = re.compile(r"op|(source\.)?ts_[mun]s|kafka\.(time|offset)")
 
 
 def topic_warnings(definition: object) -> Iterator[str]:
@@ -13,6 +16,7 @@ def topic_warnings(definition: object) -> Iterator[str]:
         yield from _about_ids(definition)
     elif isinstance(definition, FeatureView) and definition.source.topic:
         yield from _about_order(definition)
+        yield from _about_old_rows(definition)
 
 
 def _about_ids(source: Source) -> Iterator[str]:
@@ -30,6 +34,19 @@ def _about_ids(source: Source) -> Iterator[str]:
             f"source {source.name}: the old and the new row of an update need different ids. For "
             f"Debezium, add {source.before_image} and the position in the database's log, such as "
             "source.lsn, to event_id"
+        )
+
+
+def _about_old_rows(view: FeatureView) -> Iterator[str]:
+    aggregations = view.aggregations.values()
+    columns = {name for each in aggregations for name in each.columns()}
+    if any(each.window for each in aggregations):
+        columns.add(view.source.event_time)
+    changing = sorted(filter(_ABOUT_THE_CHANGE.fullmatch, columns))
+    if changing and view.source.before_image:
+        yield (
+            f"view {view.name} depends on {', '.join(changing)}. An old row gets that from the "
+            "change that removes it, so it cancels the wrong event. Use a column of the table"
         )
 
 

@@ -3,14 +3,21 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+import re
+from base64 import b64encode
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any
+from uuid import UUID
 
 import pyarrow as pa
 
 from tondo.app.erasure.matching import KeyMatcher, Match
 from tondo.features.stream.message_letters import MESSAGE, RAW, raw_bytes
 from tondo.features.subject import Subject
+
+_ESCAPES = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
+_MOST_LAYERS = 4
 
 
 def is_in_logged_message(subject: Subject, row: Mapping[str, Any]) -> bool:
@@ -29,14 +36,33 @@ def _mentions(subject: Subject, letter: Mapping[str, Any]) -> bool:
     has_key = all(letter.get(name) is not None for names in subject.columns for name in names)
     if not subject.columns or (is_numeric and has_key):
         return False
-    parts = [letter[name] for name in RAW if letter.get(name)]
+    parts = [form for name in RAW if letter.get(name) for form in _unescaped(letter[name])]
     return all(any(_contains(data, value) for data in parts) for value in subject.values)
+
+
+def _unescaped(data: bytes) -> Iterator[bytes]:
+    """The bytes, and what each layer of JSON escapes stands for: JSON is often nested in text."""
+    yield data
+    for _ in range(_MOST_LAYERS):
+        data, count = _ESCAPES.subn(lambda m: _utf8(json.loads(b'"%s"' % m[0])), data)
+        if not count:
+            return
+        yield data
+
+
+def _utf8(text: str) -> bytes:
+    return text.encode(errors="replace")
 
 
 def _contains(data: bytes, value: Any) -> bool:
     text = str(value)
-    forms = [text, json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1]]
-    if KeyMatcher([form.encode() for form in forms]).match(data) is Match.KEY:
+    forms = [text.encode(), text.encode().decode("latin-1").encode()]  # headers have the second
+    if max(text, default="") <= "\xff":
+        forms.append(text.encode("latin-1"))
+    with suppress(ValueError):
+        if UUID(text).bytes in data or b64encode(UUID(text).bytes) in data:
+            return True
+    if KeyMatcher(forms).match(data) is Match.KEY:
         return True
     if not _is_binary(data):
         return False

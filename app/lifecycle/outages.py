@@ -120,7 +120,11 @@ class Outages:
             for name, each in health.items()
             if (problem := each["failing"] or each.get("topic", {}).get("alert"))
         }
-        streams: dict[str, str | Unknown] = {}
+        streams: dict[str, str | Unknown] = {
+            name.split(":")[2]: Unknown()
+            for name, each in health.items()
+            if each.get("is_starting")
+        }
         for name, since in self._silent_since.items():
             if now - since <= (_SILENT if name in self._answered else _STARTING):
                 streams[name.split(":")[2]] = Unknown(why=NOT_YET)

@@ -274,7 +274,7 @@ def _partition(health: Mapping[str, Any] | None) -> str:
     if health["quarantined_events"]:
         parts.append(f"{health['quarantined_events']:,} quarantined, see its dead letters")
     if "topic" in health:
-        parts += filter(None, [_message_counts(health["topic"]), health["topic"]["alert"]])
+        parts += filter(None, [_message_counts(health), health["topic"]["alert"]])
     if health["failing"]:
         parts.append(
             f"failing for {health['behind_seconds']:.0f} s: {health['failing'].splitlines()[0]}"
@@ -282,13 +282,16 @@ def _partition(health: Mapping[str, Any] | None) -> str:
     return "; ".join(parts)
 
 
-def _message_counts(topic: Mapping[str, Any]) -> str:
+def _message_counts(health: Mapping[str, Any]) -> str:
+    topic = health["topic"]
     text = (
         f"{topic['messages']:,} messages = {topic['events']:,} events + {topic['tombstones']:,} "
         f"tombstones + {topic['dead_letters']:,} dead letters"
     )
     others = [f"{topic[name]:,} {name}" for name in ("replayed", "unread") if topic[name]]
     others += [f"{count:,} without {name}" for name, count in topic["missing"].items()]
+    if health["duplicates"]:
+        others.append(f"{health['duplicates']:,} dropped for a repeated event_id")
     return f"{text} ({', '.join(others)})" if others else text
 
 

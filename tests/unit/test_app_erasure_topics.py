@@ -85,6 +85,8 @@ def test_any_key_is_found_in_json_and_avro(key):
     for value in ("before", key, "a" * 50):
         fastavro.schemaless_writer(avro, "long" if isinstance(value, int) else "string", value)
     values = [json.dumps({"x": key}, ensure_ascii=each).encode() for each in (True, False)]
+    values += [values[0].replace(b"/", b"\\/"), json.dumps({"after": values[0].decode()}).encode()]
+    values += [json.dumps([["header", str(key).encode().decode("latin-1")]]).encode()]
     letters = pa.table({"__value": [*values, b"\0\0\0\0\1" + avro.getvalue()]})
     subject = Subject.of(Entity("buyer", key="buyer", type=type(key)), [key])
-    assert in_stored_messages(subject, letters).to_pylist() == [True] * 3
+    assert in_stored_messages(subject, letters).to_pylist() == [True] * 6

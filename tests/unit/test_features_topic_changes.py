@@ -75,6 +75,33 @@ def test_a_flattened_delete_is_no_new_row() -> None:
     assert rows_of(deleted | {"__deleted": "false"})[0]["x"] == 1
 
 
+@pytest.mark.parametrize("looked_up", [None, '{"id": 1, "x": [9]}'])
+@pytest.mark.parametrize(
+    ("description", "expected"),
+    [
+        ({"updatedFields": '{"x": [5]}'}, [5]),
+        ({"updatedFields": '{"x.0": 5, "x.2": 6}'}, [5, 2, 6]),
+        ({"updatedFields": '{"a.b.0.c": 5}'}, [1, 2]),
+        ({"truncatedArrays": [{"field": "x", "size": 1}]}, [1]),
+        ({"removedFields": ["x"]}, None),
+    ],
+)
+def test_a_mongodb_update_ignores_later_states(description, expected, looked_up) -> None:
+    """Debezium looks the document up after it has changed again, or was deleted."""
+    before = json.dumps({"id": 1, "x": [1, 2], "a.b": [{"c": 1}]})
+    event = change("u", before, looked_up, "mongodb") | {"updateDescription": description}
+    rows = rows_of(event, list[int], before_image="was")
+    assert [row.get("x") for row in rows] == [[1, 2], expected]
+
+
+@pytest.mark.parametrize("value", ["web", None])
+def test_a_column_does_not_hide_the_fields_of_source(value) -> None:
+    """Tables often have a column of that name."""
+    convert = conversion({"source.ts_ms": datetime, "source": str})
+    rows = convert([message(change("c", None, {"source": value}))])
+    assert rows == [[{"source.ts_ms": 5_000, "source": value}]]
+
+
 def test_a_truncate_is_a_misfit() -> None:
     """It cannot be applied, and must not go unnoticed."""
     (row,) = rows_of(change("t", None, None))

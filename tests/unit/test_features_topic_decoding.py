@@ -107,6 +107,20 @@ def test_avro_times_can_be_numbers_or_text(registry: SchemaRegistry, client: Any
     ]
 
 
+def test_avro_types_in_bytes(registry: SchemaRegistry, client: Any) -> None:
+    """A decimal keeps digits beyond its declared precision."""
+    schema = avro_record(
+        "O", at=MILLIS, a={"type": "bytes", "logicalType": "decimal", "precision": 2, "scale": 2},
+        b={"type": "bytes", "logicalType": "big-decimal"},
+        c={"type": "fixed", "name": "Id", "size": 16, "logicalType": "uuid"},
+    )  # fmt: skip
+    client.register_schema("o", Schema(json.dumps(schema), "AVRO"))
+    data = bytes.fromhex("0000000001 02 043039 0804303902") + bytes(16)
+    convert = conversion({"at": datetime, "a": float, "b": float, "c": str}, registry.url)
+    ((row,),) = convert([message(data)])
+    assert [row[name] for name in "abc"] == [123.45, 1234.5, "00000000-0000-0000-0000-000000000000"]
+
+
 def test_protobuf_types_are_read_whole_or_by_field(registry: SchemaRegistry, client: Any) -> None:
     """Timestamps and 64-bit integers can be text, too."""
     kind = protobuf_class(

@@ -13,7 +13,7 @@ from tests.memory_topic import AT, CORRECTED, SOURCE, Pipeline
 from tondo.app.control.reads import addresses_read, is_within
 from tondo.app.control.resources import of_definition
 from tondo.app.control.topic_warnings import topic_warnings
-from tondo.features import DefinitionError, Entity, FeatureView, Source, col, last
+from tondo.features import DefinitionError, Entity, FeatureView, Source, col, count, days, last
 from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.stream.screen import POSITIONS
 from tondo.features.stream.topics.offsets import Stopped
@@ -107,19 +107,29 @@ def test_a_run_in_the_history_keeps_its_times():
 def test_a_renamed_field_is_counted_and_raises_an_alert():
     """The alert survives a restart, and ends when the field is back or declared optional."""
     pipeline = Pipeline()
-    for kind, count, missing, has_alert in [
+    for kind, size, missing, has_alert in [
         ("renamed", 99, 99, False),
         ("renamed", 1, 100, True),
         ("good", 1, 100, False),
         ("renamed", 100, 200, True),
     ]:
-        pipeline.topic.produce(kind, count)
+        pipeline.topic.produce(kind, size)
         pipeline.operate("restart")
         report = pipeline.drain().report()
         assert (report["missing"], "size" in report["alert"]) == ({"size": missing}, has_alert)
     pipeline.source = replace(SOURCE, optional=["size"])
     pipeline.operate("restart")
     assert not pipeline.drain().report()["alert"]
+
+
+def test_a_plan_warns_about_windows_over_the_times_of_changes():
+    """Without a window, the time of an old row does not matter."""
+    schema = {"id": int, "source.ts_ms": datetime, "was": bool}
+    source = replace(SOURCE, schema=schema, event_time="source.ts_ms", before_image="was")
+    for feature, warnings in ((count(), 0), (count().over(days(1)), 1)):
+        entity = Entity("order", key="id", type=int)
+        view = FeatureView("v", entity=entity, source=source, features={"n": feature})
+        assert len([*topic_warnings(view)]) == warnings
 
 
 def test_a_plan_warns_about_order_and_ids():
@@ -197,8 +207,8 @@ def test_offsets_that_go_back_stop_the_stream(written):
     pipeline.topic.produce("good", 5)
     feed = pipeline.drain()
     pipeline.topic.truncate()
-    for count in (written, 10 - written):
-        pipeline.topic.produce("good", count)
+    for size in (written, 10 - written):
+        pipeline.topic.produce("good", size)
         pipeline.operate("restart")
         with pytest.raises(Stopped, match="offsets went back"):
             pipeline.drain()

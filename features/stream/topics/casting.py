@@ -16,6 +16,7 @@ from tondo.features.dtypes import DType, as_list
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import Column
+from tondo.features.reading.numbers import HINTS
 from tondo.features.stream.topics.logical import Refused
 
 Key = TypeVar("Key", bound=Hashable)
@@ -56,4 +57,6 @@ def _refusal(column: Column, error: Exception) -> Refused:
     if not isinstance(error, BadInput):
         return Refused(str(error))
     what = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
+    if error.hint in HINTS.values():
+        return Refused(what, f"{error.hint} Or declare another type in the source.")
     return Refused(what, error.hint + _OPTIONS if "--" in error.hint else error.hint)

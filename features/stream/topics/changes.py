@@ -6,9 +6,11 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
+from tondo.features.reading.json_rows import value_of
 from tondo.features.reading.json_text import parse_json
 from tondo.features.sources import Source
 from tondo.features.stream.topics.logical import Composite, Micros, Millis, Nanos, Refused
+from tondo.features.stream.topics.mongodb_updates import updated
 
 Row = dict[str, Any]
 FULL_IDENTITY = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
@@ -52,6 +54,9 @@ class Changes:
         self._flag, self._event_time = source.before_image, source.event_time
         self._columns = {name.partition(".")[0] for name in source.given_columns}
         self._metadata = [name for name in _METADATA if name in self._columns]
+        self._nested_metadata = [
+            name for name in source.given_columns if name.startswith(("source.", "transaction."))
+        ]
 
     def rows(
         self, change: Row, defaults: Mapping[str, Any], keys: Callable[[], Collection[str]]
@@ -61,7 +66,14 @@ class Changes:
         ``defaults`` has the table's default values, and ``keys`` returns its primary key.
         """
         before, after = _image(change.get("before")), _image(change.get("after"))
+        description = change.get("updateDescription")
+        if before and description and any(description.values()):
+            after = updated(before, description)
         metadata = _with_units({name: change[name] for name in self._metadata if name in change})
+        for name in self._nested_metadata:
+            # A column called "source" must not hide source.ts_ms.
+            if not isinstance((after or before or {}).get(name.partition(".")[0], {}), dict):
+                metadata[name] = value_of(metadata, name)
         problem = self._missing_row(change, before, after)
         if self._flag and before and self._is_only_key(change, before, defaults, keys):
             problem = Refused("the old row seems to have only its key", FULL_IDENTITY)
@@ -93,7 +105,7 @@ class Changes:
             hint = _BEFORE_HINTS.get(connector_of(change), FULL_IDENTITY)
             return Refused("the change does not have the old row", hint)
         if after is None and operation != "d" and (before is None or operation in ("c", "r", "u")):
-            hint = "For MongoDB, set capture.mode=change_streams_update_full."
+            hint = _BEFORE_HINTS["mongodb"] if connector_of(change) == "mongodb" else ""
             return Refused("the change does not have the new row", hint)
         return None
 

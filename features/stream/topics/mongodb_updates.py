@@ -1,0 +1,41 @@
+"""Computes a MongoDB document after an update, from the old one and the update's description.
+
+By default Debezium looks the new document up later, when it may have changed again or be gone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from copy import deepcopy
+from typing import Any
+
+from tondo.features.reading.json_text import parse_json
+
+
+def updated(before: dict[str, Any], description: Mapping[str, Any]) -> dict[str, Any]:
+    """The new document. Raises an error, such as TypeError, if the description does not fit."""
+    document = deepcopy(before)
+    for array in description.get("truncatedArrays") or ():
+        parent, key = _locate(document, array["field"])
+        del parent[key][array["size"] :]
+    for path in description.get("removedFields") or ():
+        parent, key = _locate(document, path)
+        parent.pop(key, None)
+    for path, value in parse_json((description.get("updatedFields") or "{}").encode()).items():
+        parent, key = _locate(document, path)
+        parent[key] = value
+    return document
+
+
+def _locate(parent: Any, path: str) -> tuple[Any, Any]:
+    """The object or array that a path such as ``items.0.price`` ends in, and the key there."""
+    name, _, rest = path.partition(".")
+    if isinstance(parent, list):
+        index = int(name)
+        parent.extend([None] * (index + 1 - len(parent)))
+        return _locate(parent[index], rest) if rest else (parent, index)
+    if path in parent or not rest:
+        return parent, path
+    name = max((key for key in parent if path.startswith(f"{key}.")), key=len, default="")
+    # MongoDB reports a new object as a whole, so without a parent the dot is part of the name.
+    return _locate(parent[name], path[len(name) + 1 :]) if name else (parent, path)
