@@ -111,6 +111,10 @@ class Feeding:
                     if feed.is_reading:
                         self._failing = ""
             except Exception as error:
+                if isinstance(error, Unavailable) and self._failing == "":
+                    self._failing = None  # no alert if a new connection works, as with a new leader
+                    self._retry.wait(_PAUSE_S)
+                    continue
                 text = _one_line(error)
                 if text != self._failing and not self._is_closed:
                     _log.error("%s: the topic cannot be copied", self._name, exc_info=error)

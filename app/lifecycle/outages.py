@@ -116,9 +116,9 @@ class Outages:
         self._answered = (self._answered & running) | health.keys()
         self._silent_since = {n: self._silent_since.get(n, now) for n in names if n not in health}
         problems = {
-            name: str(problem)
+            name: problem
             for name, each in health.items()
-            if (problem := each["failing"] or each.get("topic", {}).get("alert"))
+            if (problem := f"{each.get('topic', {}).get('alert', '')} {each['failing']}".strip())
         }
         streams: dict[str, str | Unknown] = {
             name.split(":")[2]: Unknown()

@@ -75,7 +75,7 @@ def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place):
     letters = platform.lake().scan("lake.orders_dead_letters").to_pylist()
     assert [(letter["__key"], letter["__value"]) for letter in letters] == pairs[4:]
     with closing(feeds.open_feed(str(platform.home.root), 0, source)) as feed:
-        assert sum(feed.replay()["reasons"].values()) == 4
+        assert [n for why, n in feed.replay()["reasons"].items() if "erased" in why] == [4]
 
 
 @given(st.integers(-(2**63), 2**63 - 1) | st.text(min_size=1, max_size=80))

@@ -9,13 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.memory_topic import AT, CORRECTED, SOURCE, Pipeline
+from tests.memory_topic import AT, CORRECTED, SOURCE, FailingLog, Pipeline
 from tondo.app.control.reads import addresses_read, is_within
 from tondo.app.control.resources import of_definition
 from tondo.app.control.topic_warnings import topic_warnings
 from tondo.features import DefinitionError, Entity, FeatureView, Source, col, count, days, last
 from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.stream.screen import POSITIONS
+from tondo.features.stream.topics.history import wait_for_history
 from tondo.features.stream.topics.offsets import Stopped
 
 KINDS = ["good", "fixable", "garbage", "tombstone"]
@@ -238,6 +239,45 @@ def test_a_recreated_topic_stops_the_stream(start, events):
     feed.resume(start)
     assert pipeline.drain().report()["unread"] == 7 - events
     assert pipeline.events() == [*range(events)]
+
+
+def test_reused_offsets_cannot_be_ids():
+    """New messages would be dropped as repeats."""
+    schema = {**SOURCE.given_columns, "kafka.offset": int}
+    pipeline = Pipeline(source=replace(SOURCE, schema=schema, event_id="kafka.offset"))
+    pipeline.topic.produce("good", 2)
+    feed = pipeline.drain()
+    pipeline.topic.recreate()
+    with pytest.raises(BadInput, match="look like repeats"):
+        feed.resume("earliest")
+
+
+@pytest.mark.parametrize("is_appended", [False, True])
+def test_a_renamed_source_does_not_copy_the_topic_again(is_appended):
+    """It has a new log, but the same table."""
+    pipeline = Pipeline(is_appended=is_appended)
+    pipeline.topic.produce("good", 2)
+    pipeline.drain()
+    pipeline.source = replace(SOURCE, name="sales", stream=SOURCE.topic)
+    pipeline.log = FailingLog(1, pipeline.clock)
+    pipeline.operate("restart")
+    pipeline.topic.produce("good", 1)
+    with pytest.raises(Stopped, match="from the source orders"):
+        pipeline.drain()
+    pipeline.feeds[0].resume("0:2")
+    pipeline.drain()
+    assert sorted(pipeline.lake.scan("lake.orders")["id"].to_pylist()) == [0, 1, 2]
+
+
+def test_a_new_table_does_not_wait_for_the_history():
+    """The stream continues at its position."""
+    pipeline = Pipeline()
+    pipeline.topic.produce("good", 2)
+    pipeline.drain()
+    pipeline.source = replace(SOURCE, table="lake.sales")
+    pipeline.operate("restart")
+    assert pipeline.drain().report()["messages"] == 2
+    wait_for_history(pipeline.lake, pipeline.source, 0)
 
 
 def test_a_gap_is_reported_until_it_is_acknowledged():

@@ -18,7 +18,7 @@ from tondo.features.errors import BadInput, Unavailable
 _log = logging.getLogger("tondo.kafka")
 _AGAIN_S = 60
 _DURATION = re.compile(r"after \d+ms ")
-_HINT = "Check that the brokers at stream.kafka_servers run and are reachable."
+_HINT = "Check that the brokers in stream.kafka_servers, or in the source's address, are reachable."
 _HINTS = {
     "authorization failed": "Let the user of stream.kafka_user create, describe, configure, read "
     "and write topics, and write with transactions, for names with the prefix stream.log_prefix.",

@@ -119,6 +119,8 @@ class TopicFeed:
                 raise Unavailable("the topic's history is still being read", "Run tondo status.")
             before = self._progress.counts.replayed
             reasons = self._replay_from(first)
+        if not first and (gone := self._progress.counts.dead_letters - reasons.total()) > 0:
+            reasons["erased, expired, or among the dead letters of an earlier table"] = gone
         return {
             "replayed": self._progress.counts.replayed - before,
             "left": self._progress.counts.dead_letters,
@@ -267,6 +269,8 @@ class TopicFeed:
     def _connect(self) -> None:
         progress, ends = self._inspect()
         self._save(progress)
+        if progress.has_history and not self._history.progress().has_history:
+            self._history.add([], [], progress)  # the source has moved to another table
         offsets.require_continuity(self._source, progress, self._described[0])
         starts = progress.positions
         for partition, cursor in progress.cursors.items():
@@ -283,7 +287,9 @@ class TopicFeed:
         mine = range(self._partition, partitions, self._log.partitions)
         ends = {partition: self._reader.ends(partition) for partition in mine}
         progress = deepcopy(self._progress)
-        progress.topic = progress.topic or topic
+        if not progress.topic:
+            progress.copied_by = "" if self._source.id_columns else self._history.copied_by(topic)
+            progress.topic = "" if progress.copied_by else topic
         if progress.topic == topic:
             offsets.compare(progress, ends)
             progress.partitions = partitions

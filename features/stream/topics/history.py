@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
@@ -22,6 +23,7 @@ from tondo.features.stream.topics.dead_letters import DeadLetters
 from tondo.features.stream.topics.progress import Progress
 
 _PAUSE_S = 0.2
+_ANY_MARK = re.compile(rf"{re.escape(MARK)}(.+)\.\d+\.topic")
 
 
 class History:
@@ -51,6 +53,16 @@ class History:
                 counts.messages += added
                 counts.dead_letters += added
         return progress
+
+    def copied_by(self, topic: str) -> str:
+        """Another stream that has read the topic with this id into the table; empty if none."""
+        if self.source.table not in self._lake.tables():
+            return ""
+        for mark, text in self._lake.describe(self.source.table).summary.items():
+            match = _ANY_MARK.fullmatch(mark)
+            if match and match[1] != self.source.stream and orjson.loads(text)["topic"] == topic:
+                return match[1]
+        return ""
 
     def add(self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: Progress) -> None:
         """Adds the rows of messages with these times, together with the progress after them."""

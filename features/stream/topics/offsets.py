@@ -43,6 +43,13 @@ def compare(progress: Progress, ends: Ends) -> None:
 def require_continuity(source: Source, progress: Progress, topic: str) -> None:
     """Raises Stopped if the stored positions no longer mean the same messages."""
     command = f"tondo features resume {source.name} --from"
+    if progress.copied_by:
+        raise Stopped(
+            f"{source.table} already has this topic's messages, from the source "
+            f"{progress.copied_by}, and they would count twice",
+            f"Keep that name, or use a new table. Or delete {progress.copied_by}, and name the "
+            f"first messages that it did not read: `{command} 0:OFFSET` or `{command} {LATEST}`.",
+        )
     if progress.topic != topic:
         raise Stopped(
             f"{source.topic} is not the topic that was read before: it was recreated or replaced",
@@ -64,8 +71,9 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
     Raises BadInput if ``start`` does not fit them.
     """
     named, is_new = named_offsets(start), progress.topic != topic
+    used = progress.positions
     if is_new:
-        progress.topic = topic
+        progress.topic, progress.copied_by = topic, ""
         progress.cursors = {partition: Cursor(first) for partition, (first, _) in ends.items()}
     moves = []
     for partition in [p for p, cursor in progress.cursors.items() if is_new or cursor.rewound]:
@@ -80,6 +88,12 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
             raise BadInput(
                 f"{source.name} has no event_id, so messages that are read again would count twice",
                 f"If the partition has only new messages, use --from {partition}:{first}.",
+            )
+        ids = set(source.id_columns) - {"kafka.partition", "kafka.key"}
+        if ids == {"kafka.offset"} and offset < used.get(partition, 0):
+            raise BadInput(
+                f"partition {partition} reuses offsets, so new messages would look like repeats",
+                "Remove event_id from the source, and apply it first.",
             )
         _skip_to(offset, progress.cursors[partition], progress)
         progress.cursors[partition] = Cursor(offset)
