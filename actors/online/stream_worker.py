@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 _MOST = 1_000
 OpenTraces = Callable[[], "Traces | None"]
 _TAGS = ("stream", "partition")
+_SHOWN = ("offset", "duplicates", "rejected_after_copy")
 _RETRIES = 5
 _APPENDING = _EVERY = 10 * SECOND
 _PATIENCE = 30.0
@@ -111,8 +112,8 @@ class StreamHealth:
             gauge.set_default_tags(tags)
         self._seen: dict[str, int] = {}
         self._caught_up = now
-        self.latest: dict[str, Any] = {"failing": "", "offset": 0, "is_starting": True}
-        self.latest |= dict.fromkeys([*descriptions, "duplicates"], 0)
+        self.latest: dict[str, Any] = {"failing": "", "is_starting": True}
+        self.latest |= dict.fromkeys([*descriptions, *_SHOWN], 0)
 
     def begin(self, stats: Mapping[str, Any]) -> None:
         """Sets the values from which the counters start."""
@@ -128,7 +129,7 @@ class StreamHealth:
         self._set("quarantined_events", stats["quarantined"])
         if stats["oldest"] is not None:
             self._set("lag_seconds", max(0.0, (now - stats["oldest"]) / SECOND))
-        self.latest |= {"offset": stats["offset"], "duplicates": stats["duplicates"]}
+        self.latest |= {name: stats[name] for name in _SHOWN}
 
     def see_backlog(self, events: int, now: int, *, is_cut_off: bool = False) -> None:
         """Updates the number of events that were not read at ``now``."""

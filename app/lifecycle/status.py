@@ -290,6 +290,8 @@ def _message_counts(health: Mapping[str, Any]) -> str:
     )
     others = [f"{topic[name]:,} {name}" for name in ("replayed", "unread") if topic[name]]
     others += [f"{count:,} without {name}" for name, count in topic["missing"].items()]
+    if health["rejected_after_copy"]:
+        others.append(f"{health['rejected_after_copy']:,} rejected later, see its dead letters")
     if health["duplicates"]:
         others.append(f"{health['duplicates']:,} dropped for a repeated event_id")
     return f"{text} ({', '.join(others)})" if others else text

@@ -30,11 +30,13 @@ class Tally:
     offset: int
     outcomes: dict[str, int] = field(default_factory=lambda: dict.fromkeys(OUTCOMES, 0))
     newest: int | None = None
+    rejected_after_copy: int = 0
 
     def add(self, block: Block) -> None:
         """Counts the next events."""
         for outcome, count in block.counts().items():
             self.outcomes[outcome] += count
+        self.rejected_after_copy += block.rejected_after_copy
         self.offset, self.newest = block.end, block.newest
 
     @property
@@ -50,7 +52,9 @@ def saved_tally(checkpoint: Checkpoint, first: int) -> Tally:
         return Tally(first)
     counts = orjson.loads(raw)
     outcomes = dict.fromkeys(OUTCOMES, 0) | counts["outcomes"]
-    return Tally(checkpoint.offset(), outcomes, counts["newest"])
+    return Tally(
+        checkpoint.offset(), outcomes, counts["newest"], counts.get("rejected_after_copy", 0)
+    )
 
 
 def saved_progress(checkpoint: Checkpoint) -> list[Progress]:
@@ -124,6 +128,8 @@ def sentenced(attempt: Attempt) -> dict[str, list[tuple[bytes, bytes]]]:
 def flush_meta(tally: Tally, progress: Iterable[Progress]) -> dict[str, bytes]:
     """The metadata that a flush saves."""
     counts = {"outcomes": tally.outcomes, "newest": tally.newest}
+    if tally.rejected_after_copy:
+        counts["rejected_after_copy"] = tally.rejected_after_copy
     generations = [one.to_data() for one in progress]
     return {_COUNTS: orjson.dumps(counts), _GENERATIONS: orjson.dumps(generations)}
 

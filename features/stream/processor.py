@@ -206,6 +206,7 @@ class StreamProcessor:
             "landed": self._landed.whole,
             "newest": self._tally.newest,
             "oldest": self._seen,
+            "rejected_after_copy": self._tally.rejected_after_copy,
             "quarantined": len(self._quarantined),
             "generations": [g.progress.to_data() for g in self._generations.values()],
         }

@@ -89,6 +89,13 @@ class Block:
             return letters
         return with_messages(letters, [self.messages.get(row, {}) for row in rows])
 
+    @property
+    def rejected_after_copy(self) -> int:
+        """How many rows are rejected although a topic's feed counted them as events."""
+        if self.messages is None:
+            return 0
+        return int(np.isin(self.outcomes, (LATE, MALFORMED, REFUSED)).sum()) - len(self.messages)
+
     def counts(self) -> dict[str, int]:
         """The number of events by outcome."""
         counted = np.bincount(self.outcomes, minlength=len(OUTCOMES)).tolist()

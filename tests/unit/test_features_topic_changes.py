@@ -102,6 +102,12 @@ def test_a_column_does_not_hide_the_fields_of_source(value) -> None:
     assert rows == [[{"source.ts_ms": 5_000, "source": value}]]
 
 
+def test_an_audit_log_is_no_change_event() -> None:
+    """The source's fields are beside before and after."""
+    entry = {"ts_ms": 1_735_689_600_000, "x": 7, "op": "d", "before": {"x": 2}, "after": None}
+    assert rows_of(entry)[0]["x"] == 7
+
+
 def test_a_truncate_is_a_misfit() -> None:
     """It cannot be applied, and must not go unnoticed."""
     (row,) = rows_of(change("t", None, None))

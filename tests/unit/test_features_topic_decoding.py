@@ -107,6 +107,37 @@ def test_avro_times_can_be_numbers_or_text(registry: SchemaRegistry, client: Any
     ]
 
 
+def test_keys_are_decoded_or_refused(registry: SchemaRegistry, client: Any) -> None:
+    """Two keys never become the same text."""
+    convert = conversion({"kafka.time": datetime, "kafka.key": str}, registry.url)
+    for schema, key, text in (
+        ("string", "ü", "ü"),
+        (avro_record("One", id="long"), {"id": 200}, "200"),
+        (avro_record("Two", a="int", b="int"), {"a": 1, "b": 2}, '{"a":1,"b":2}'),
+    ):
+        data = serialized(AvroSerializer(client, json.dumps(schema)), key).value
+        assert convert([message({}, data)])[0][0]["kafka.key"] == text
+    assert convert([message({}, b"")])[0][0]["kafka.key"] is None
+    for data in (b"\xc8", (200).to_bytes(8, "big")):
+        assert "neither UTF-8" in convert([message({}, data)])[0][0][PROBLEM]
+
+
+def test_json_schema_references_keep_units(registry: SchemaRegistry, client: Any) -> None:
+    """A schema may contain itself."""
+    definitions = {
+        "time": {"type": "integer", "title": "org.apache.kafka.connect.data.Timestamp"},
+        "row": {
+            "properties": {
+                "at": {"allOf": [{"$ref": "#/definitions/time"}]},
+                "parent": {"$ref": "#/definitions/row"},
+            }
+        },
+    }
+    schema = {"title": "O", "$ref": "#/definitions/row", "definitions": definitions}
+    written = serialized(JSONSerializer(json.dumps(schema), client), {"at": 864_000_000})
+    assert conversion({"at": datetime}, registry.url)([written]) == [[{"at": 240 * HOUR}]]
+
+
 def test_avro_types_in_bytes(registry: SchemaRegistry, client: Any) -> None:
     """A decimal keeps digits beyond its declared precision."""
     schema = avro_record(

@@ -280,6 +280,25 @@ def test_a_new_table_does_not_wait_for_the_history():
     wait_for_history(pipeline.lake, pipeline.source, 0)
 
 
+@pytest.mark.parametrize(
+    ("kinds", "has_alert"),
+    [
+        (["garbage", "snapshot first", "snapshot", "snapshot last", "good"], False),
+        (["snapshot", "good", "snapshot"], True),
+        (["snapshot first", "snapshot first"], True),
+        (["snapshot last", "snapshot last"], True),
+    ],
+)
+def test_another_snapshot_raises_an_alert(kinds, has_alert):
+    """Its rows are new messages, but not new rows."""
+    pipeline = Pipeline()
+    for kind in kinds:
+        pipeline.topic.produce(kind, 1)
+        pipeline.operate("restart")
+        feed = pipeline.drain()
+    assert ("another snapshot" in feed.report()["alert"]) == has_alert
+
+
 def test_a_gap_is_reported_until_it_is_acknowledged():
     """Messages that expired before the first connection are no gap."""
     pipeline = Pipeline()

@@ -10,6 +10,7 @@ from tondo.features.sources import APPENDED
 from tondo.features.stream.log import Event
 from tondo.features.stream.message_letters import MESSAGE
 from tondo.features.stream.screen import ACCEPTED, OUTCOME, PROBLEM
+from tondo.features.stream.topics.changes import SNAPSHOT
 from tondo.features.stream.topics.conversion import Conversion, Message
 from tondo.features.stream.topics.history import History
 from tondo.features.stream.topics.missing_fields import count_missing
@@ -91,6 +92,10 @@ class Accounting:
             counts.tombstones += 1
             return
         row = rows[0]
+        if SNAPSHOT in row:
+            self._see_snapshot(message, row.pop(SNAPSHOT), cursor, progress)
+        elif PROBLEM not in row:
+            cursor.is_in_snapshot = False
         if _is_misfit(row):
             self._extend_run(message, row[PROBLEM], cursor, counts.next_letter)
         else:
@@ -100,6 +105,21 @@ class Accounting:
             counts.dead_letters += 1
         else:
             counts.events += 1
+
+    def _see_snapshot(
+        self, message: Message, mark: str, cursor: Cursor, progress: Progress
+    ) -> None:
+        """Reports a snapshot that follows changes, or starts again after an interruption."""
+        was, ids = cursor.is_in_snapshot, self._source.id_columns
+        has_stable_ids = ids and not any(n.startswith(("source.", "kafka.", "ts_")) for n in ids)
+        if (was is False or (was and mark.startswith("first"))) and not has_stable_ids:
+            progress.notices.setdefault(
+                "snapshot",
+                f"Debezium began another snapshot at offset {message.offset} of partition "
+                f"{message.partition}, so rows that it sent before count twice. If that affects "
+                "your features, take a snapshot into a new topic, and read it into a new table.",
+            )
+        cursor.is_in_snapshot = mark != "last"
 
     def _extend_run(self, message: Message, reason: str, cursor: Cursor, number: int) -> None:
         if message.offset < cursor.tolerated_until:

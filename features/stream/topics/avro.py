@@ -65,7 +65,9 @@ def avro_parser(text: str, references: Iterable[str]) -> Parse:
         try:
             value: Any = schemaless_reader(stream, parsed, None)
         except (EOFError, IndexError, ValueError, TypeError) as error:
-            raise BadInput(f"it does not match its schema: {error!r}") from error
+            raise BadInput(
+                f"it does not match its schema: {str(error) or 'it ends early'}"
+            ) from error
         if stream.read(1):
             raise BadInput("it does not match its schema: bytes are left over")
         return (value if is_record else value["value"]), encoding

@@ -14,6 +14,8 @@ from tondo.features.stream.topics.mongodb_updates import updated
 
 Row = dict[str, Any]
 FULL_IDENTITY = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
+SNAPSHOT = "__snapshot"
+"""Marks a row of a snapshot with Debezium's ``source.snapshot``, such as "first"."""
 _ENVELOPE = frozenset({"before", "after", "op"})
 _TIMES = {"ts_ms": Millis, "ts_us": Micros, "ts_ns": Nanos}
 _METADATA = ("source", "op", "transaction", *_TIMES)
@@ -25,16 +27,6 @@ _BEFORE_HINTS = {
 }
 _ZERO = re.compile(r"(1970-01-01T?)?[0:.-]*Z?|AA==|\{\}")
 """Zero as the text of a time, number, UUID or JSON document."""
-
-
-def is_change(value: Row) -> bool:
-    """Whether a message is a change event. Some converters leave out a row that is null."""
-    if value.keys() >= _ENVELOPE:
-        return True
-    images = [value[name] for name in ("before", "after") if name in value]
-    return value.get("op") in ("c", "r", "u", "d", "t") and any(
-        isinstance(image, dict) or connector_of(value) for image in images
-    )
 
 
 def connector_of(change: Row) -> str:
@@ -58,6 +50,19 @@ class Changes:
             name for name in source.given_columns if name.startswith(("source.", "transaction."))
         ]
 
+    def is_change(self, value: Row) -> bool:
+        """Whether a message is a change event. Some converters leave out a row that is null."""
+        images = [value[name] for name in ("before", "after") if name in value]
+        rows = [image for image in images if isinstance(image, dict)]
+        if not connector_of(value):
+            # An audit log has the same keys, but the source's fields are beside them.
+            fields = self._columns.difference(_METADATA)
+            inside = max((len(fields & row.keys()) for row in rows), default=0)
+            if len(fields & value.keys()) >= max(inside, 1):
+                return False
+        has_row = bool(rows or (images and connector_of(value)))
+        return value.keys() >= _ENVELOPE or (has_row and value["op"] in ("c", "r", "u", "d", "t"))
+
     def rows(
         self, change: Row, defaults: Mapping[str, Any], keys: Callable[[], Collection[str]]
     ) -> tuple[list[Row], Refused | None]:
@@ -74,6 +79,8 @@ class Changes:
             # A column called "source" must not hide source.ts_ms.
             if not isinstance((after or before or {}).get(name.partition(".")[0], {}), dict):
                 metadata[name] = value_of(metadata, name)
+        if change["op"] == "r":
+            metadata[SNAPSHOT] = value_of(change, "source.snapshot")
         problem = self._missing_row(change, before, after)
         if self._flag and before and self._is_only_key(change, before, defaults, keys):
             problem = Refused("the old row seems to have only its key", FULL_IDENTITY)
@@ -89,6 +96,8 @@ class Changes:
     def flat_rows(self, row: Row) -> tuple[list[Row], Refused | None]:
         """Like ``rows``, for a change that ExtractNewRecordState has flattened."""
         is_delete = row.get("__deleted") in ("true", True) or row.get("__op") == "d"
+        if row.get("__op") == "r":
+            row[SNAPSHOT] = row.get("__source_snapshot")
         if self._flag is None:
             return ([] if is_delete else [row]), None
         if self._flag not in row and (is_delete or row.get("__op") == "u"):

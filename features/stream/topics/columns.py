@@ -11,6 +11,7 @@ from decimal import Decimal
 from functools import partial
 from hashlib import md5
 from itertools import islice
+from math import isnan
 from types import NoneType
 from typing import Any
 from uuid import UUID
@@ -175,6 +176,12 @@ def _whole(number: Decimal) -> int:
     return int(number)
 
 
+def _exact_int(number: float) -> int | None:
+    if abs(number) >= 2**53:  # it may have been rounded
+        raise ValueError(number)
+    return None if isnan(number) else _whole(Decimal(number))
+
+
 def _iso_text(ticks: logical.Ticks) -> str:
     seconds, nanos = divmod(ticks * ticks.nanos, 10**9)
     moment = datetime(1970, 1, 1) + timedelta(seconds=seconds)  # noqa: DTZ001  the Z follows
@@ -185,9 +192,11 @@ def _iso_text(ticks: logical.Ticks) -> str:
 _FOR_TYPE: Mapping[tuple[type, DType], Callable[[Any], Any]] = {
     (bytes, "str"): lambda data: b64encode(data).decode(),
     (int, "bool"): {0: False, 1: True}.__getitem__,  # MySQL's BOOLEAN
+    (float, "int"): _exact_int,
     (Decimal, "float"): float,
     (Decimal, "int"): _whole,
     (logical.Days, "str"): _iso_text,
+    (logical.SecondsText, "float"): lambda text: float(text.removesuffix("s")),
     (logical.Long, "float"): float,
     (logical.Long, "str"): str,
     (logical.ProtobufTimestamp, "str"): _iso_text,
@@ -199,4 +208,5 @@ _FOR_ANY_TYPE: Mapping[type, Callable[[Any], Any]] = {
     UUID: str,
     logical.Composite: lambda record: record.value,
     logical.Long: int,
+    logical.SecondsText: str,
 }

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from base64 import b64decode
+from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from functools import lru_cache, partial
+from functools import lru_cache, partial, reduce
 from typing import Any
 
 import orjson
@@ -36,7 +37,7 @@ _SCHEMALESS = Encoding("Set value.converter.schemas.enable=true.", hides_decimal
 
 def parse_message(text: bytes) -> Decoded:
     """Parses plain JSON, or an envelope with ``schema`` and ``payload``."""
-    value = parse_json(text)
+    value = parse_json(text.removeprefix(BOM_UTF8))
     if type(value) is not dict or "payload" not in value or value.keys() != {"schema", "payload"}:
         return value, _SCHEMALESS
     if not isinstance(value["schema"], dict) or value["schema"].get("type") != "struct":
@@ -47,27 +48,34 @@ def parse_message(text: bytes) -> Decoded:
 
 def json_schema_parser(schema: str) -> Parse:
     """The parser for a JSON Schema. Only those written by Kafka Connect have logical types."""
-    if '"connect.index"' not in schema:
+    if not any(f'"{name}"' in schema for name in ("connect.index", _DECIMAL, *LABELS)):
         return parse_message
-    label, encoding = _plan(orjson.dumps(_from_json_schema(orjson.loads(schema))))
+    root = orjson.loads(schema)
+    label, encoding = _plan(orjson.dumps(_from_json_schema(root, root)))
     return lambda text: (_apply(label, parse_json(text)), encoding)
 
 
-def _from_json_schema(schema: Any) -> _Schema:
+def _from_json_schema(root: Any, schema: Any, followed: tuple[str, ...] = ()) -> _Schema:
+    """A part of a JSON Schema in Kafka Connect's form. Recursive references are followed once."""
     if not isinstance(schema, dict):
         return {}
-    branches = [branch for branch in schema.get("oneOf", ()) if branch.get("type") != "null"]
-    if len(branches) == 1:
-        schema = schema | branches[0]
+    convert = partial(_from_json_schema, root, followed=followed)
+    if (path := schema.get("$ref", "")).startswith("#/") and path not in followed:
+        target = reduce(lambda part, name: dict(part).get(name, {}), path.split("/")[1:], root)
+        return _from_json_schema(root, target, (*followed, path))
+    for keyword in ("oneOf", "anyOf", "allOf"):
+        branches = [branch for branch in schema.get(keyword, ()) if branch.get("type") != "null"]
+        if len(branches) == 1:
+            return convert(schema | {keyword: ()} | branches[0])
     properties = schema.get("properties", {})
     return {
         "type": schema.get("connect.type"),
         "name": schema.get("title"),
         "default": schema.get("default"),
         "parameters": schema.get("connect.parameters"),
-        "fields": [{**_from_json_schema(part), "field": name} for name, part in properties.items()],
-        "items": _from_json_schema(schema.get("items")),
-        "values": _from_json_schema(schema.get("additionalProperties")),
+        "fields": [{**convert(part), "field": name} for name, part in properties.items()],
+        "items": convert(schema.get("items")),
+        "values": convert(schema.get("additionalProperties")),
     }
 
 

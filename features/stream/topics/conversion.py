@@ -6,15 +6,16 @@ from collections.abc import Collection, Sequence
 from functools import partial
 from itertools import repeat
 from types import NoneType
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.sources import APPENDED, Source
 from tondo.features.stream.screen import PROBLEM, shortened
 from tondo.features.stream.topics.casting import by_group
-from tondo.features.stream.topics.changes import Changes, Row, connector_of, is_change
+from tondo.features.stream.topics.changes import SNAPSHOT, Changes, Row, connector_of
 from tondo.features.stream.topics.columns import ColumnReader
 from tondo.features.stream.topics.decoding import Decode, Headers
+from tondo.features.stream.topics.keys import key_text
 from tondo.features.stream.topics.logical import Encoding, Micros, Refused
 
 _METADATA = "kafka"
@@ -70,7 +71,7 @@ class Conversion:
             if problem:
                 problems[len(rows)] = problem
             for row in images:
-                rows.append({_METADATA: _metadata(message), **row} if self._reads_metadata else row)
+                rows.append(self._with_metadata(row, message) if self._reads_metadata else row)
                 tables.append(table)
             ends.append(len(rows))
         rows = by_group(tables, rows, self._typed)
@@ -92,7 +93,7 @@ class Conversion:
             if "__deleted" in value or "__op" in value:
                 rows, problem = self._changes.flat_rows(value)
                 return rows, None, problem
-            if "op" not in value or not is_change(value):
+            if "op" not in value or not self._changes.is_change(value):
                 return [value], None, None
             keys = partial(self._key_columns, message)
             rows, problem = self._changes.rows(value, encoding.defaults, keys)
@@ -102,6 +103,16 @@ class Conversion:
         except Exception as error:  # producers write what no decoder expects
             what = f"it cannot be read: {getattr(error, 'what', error)}"
             return [{}], None, Refused(what, getattr(error, "hint", ""))
+
+    def _with_metadata(self, row: Row, message: Message) -> Row:
+        metadata: Row = {
+            "offset": message.offset,
+            "partition": message.partition,
+            "time": Micros(message.time) if message.time > 0 else None,
+        }
+        if f"{_METADATA}.key" in self._fields:
+            metadata["key"] = key_text(self._decode, message.key, message.headers)
+        return {_METADATA: metadata, **row}
 
     def _key_columns(self, message: Message) -> Collection[str]:
         try:
@@ -129,19 +140,12 @@ class Conversion:
                     if not _has_field(record, name):
                         del row[name]
         event_time = self._source.event_time
-        for row in rows:
+        for row, record in zip(rows, records, strict=True):
+            if SNAPSHOT in record:
+                row[SNAPSHOT] = str(record[SNAPSHOT])
             if row.get(event_time) is None:
                 row.setdefault(PROBLEM, _reason(f"no {event_time}", _NO_TIME_HINT))
         return rows
-
-
-def _metadata(message: Message) -> dict[str, Any]:
-    return {
-        "key": message.key.decode(errors="replace"),
-        "offset": message.offset,
-        "partition": message.partition,
-        "time": Micros(message.time) if message.time > 0 else None,
-    }
 
 
 def _has_field(record: Row, name: str) -> bool:

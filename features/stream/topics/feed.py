@@ -128,7 +128,7 @@ class TopicFeed:
         }
 
     def resume(self, start: str = "", *, dry_run: bool = False) -> list[str]:
-        """Lets a stopped feed continue, acknowledges a gap, and says what it did.
+        """Lets a stopped feed continue, acknowledges its notices, and says what it did.
 
         Raises BadInput if offsets are no longer valid, and ``start`` does not name new ones.
         """
@@ -145,9 +145,9 @@ class TopicFeed:
                     f"partition {partition} sets aside what does not fit before offset "
                     f"{cursor.tolerated_until}"
                 )
-        if progress.gap and not start:
-            actions.append(f"acknowledged that {progress.gap}")
-            progress.gap = ""
+        if not start:
+            actions += [f"acknowledged that {text}" for text in progress.notices.values()]
+            progress.notices = {}
         if not dry_run:
             self._save(progress)
         return actions
@@ -159,14 +159,13 @@ class TopicFeed:
         """
         progress = self._progress
         replay_from = progress.replay_from if progress.has_history else None
-        gap = progress.gap and (
-            f"{progress.gap}. Load their rows from a file if you have them, and run "
-            f"`tondo features resume {self._source.name}` to end this alert."
-        )
+        notices = [*progress.notices.values()]
+        if notices:
+            notices.append(f"To end this alert, run `tondo features resume {self._source.name}`.")
         report = {
             **asdict(progress.counts),
             "missing": missing_counts(self._source, progress),
-            "alert": " ".join(filter(None, [gap, missing_alert(self._source, progress)])),
+            "alert": " ".join([*notices, missing_alert(self._source, progress)]).strip(),
             "replay_from": replay_from,
         }
         return report if progress.topic else {}

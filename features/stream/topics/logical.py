@@ -101,6 +101,12 @@ class LocalText(str):
     __slots__ = ()
 
 
+class SecondsText(str):
+    """Protobuf's duration, as in its JSON: 1.5s."""
+
+    __slots__ = ()
+
+
 class Long(int):
     """A 64-bit integer of Protobuf, which can also be read as text, as in Protobuf's JSON."""
 

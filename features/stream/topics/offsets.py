@@ -33,9 +33,9 @@ def compare(progress: Progress, ends: Ends) -> None:
         if cursor.next > end and not cursor.rewound:
             cursor.rewound = f"ended at offset {end}, but had been read up to {cursor.next}"
         if cursor.next < first and not cursor.rewound:
-            progress.gap = (
+            progress.notices[f"gap {partition}"] = (
                 f"offsets {cursor.next} to {first - 1} of partition {partition} were removed "
-                "before they were read"
+                "before they were read. Load their rows from a file if you have them."
             )
             _skip_to(first, cursor, progress)
 
@@ -96,7 +96,7 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
                 "Remove event_id from the source, and apply it first.",
             )
         _skip_to(offset, progress.cursors[partition], progress)
-        progress.cursors[partition] = Cursor(offset)
+        progress.cursors[partition] = Cursor(offset, is_in_snapshot=False)
         moves.append(f"partition {partition} continues at offset {offset}")
     return moves or (["the new topic is followed"] if is_new else [])
 

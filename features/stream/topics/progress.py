@@ -52,6 +52,8 @@ class Cursor:
     """Later offsets that an interrupted attempt has already stored as dead letters."""
     rewound: str = ""
     """How it showed that offsets went back. New messages may hide that, so it is remembered."""
+    is_in_snapshot: bool | None = None
+    """Whether the last event was part of a snapshot of Debezium; None before the first."""
 
 
 @dataclass(slots=True)
@@ -63,8 +65,8 @@ class Progress:
     has_history: bool = False
     """Whether the messages from before the first connection are in the lake."""
     counts: Counts = field(default_factory=Counts)
-    gap: str = ""
-    """The latest loss that nobody has acknowledged."""
+    notices: dict[str, str] = field(default_factory=dict)
+    """What may have made features wrong, by kind, until somebody acknowledges it."""
     replayed: str = ""
     """A packed bitmap of the numbers of replayed dead letters."""
     replay_from: int | None = None

@@ -20,6 +20,7 @@ from tondo.features.stream.topics.logical import (
     Nanos,
     ProtobufTimestamp,
     Refused,
+    SecondsText,
     scaled_decimal,
 )
 
@@ -58,6 +59,8 @@ def _message(descriptor: Any, readers: dict[str, Read]) -> Read:
         return readers[name]
     if name == "google.protobuf.Timestamp":
         return lambda message: ProtobufTimestamp(message.seconds * 10**9 + message.nanos)
+    if name == "google.protobuf.Duration":
+        return partial(_attempt, lambda message: SecondsText(_as_json(message)))
     if descriptor.file.name == "google/protobuf/wrappers.proto":
         read_value = _single(descriptor.fields[0], readers)
         return lambda message: read_value(message.value)
@@ -101,8 +104,13 @@ def _single(field: Any, readers: dict[str, Read]) -> Read:
     if field.cpp_type in (field.CPPTYPE_INT64, field.CPPTYPE_UINT64):
         return Long
     if field.cpp_type == field.CPPTYPE_FLOAT:
-        return lambda number: float(str(np.float32(number)))  # 0.1, as in Protobuf's JSON
+        return _shortest_float
     return lambda value: value
+
+
+def _shortest_float(number: float) -> float:
+    """0.1 instead of 0.10000000149, as in Protobuf's JSON. Whole numbers stay exact."""
+    return number if number.is_integer() else float(str(np.float32(number)))
 
 
 def _key(key: Any) -> str:
