@@ -115,14 +115,15 @@ class Feeding:
                     self._failing = None  # no alert if a new connection works, as with a new leader
                     self._retry.wait(_PAUSE_S)
                     continue
-                text = _one_line(error)
+                text = one_line(error)
                 if text != self._failing and not self._is_closed:
                     _log.error("%s: the topic cannot be copied", self._name, exc_info=error)
                 self._failing = text
                 self._retry.wait(_STOPPED_S if isinstance(error, BadInput) else _PAUSE_S)
 
 
-def _one_line(error: Exception) -> str:
+def one_line(error: Exception) -> str:
+    """An error with its hint, for a status or an alert."""
     if isinstance(error, TondoError):
         return " ".join(f"{error.what.rstrip('.')}. {error.hint}".split())
     return " ".join("".join(traceback.format_exception_only(error)).split())

@@ -22,7 +22,7 @@ import ray
 from ray.util import metrics
 
 from tondo.actors.detached import detached, on_node
-from tondo.actors.online.feeding import OpenFeed
+from tondo.actors.online.feeding import OpenFeed, one_line
 from tondo.actors.online.topic_copier import CopierClient
 from tondo.features.clock import Clock, SystemClock
 from tondo.features.durations import FOREVER, SECOND
@@ -358,7 +358,7 @@ class StreamWorker:
             if message != self._last_failure:
                 _log.error("%s: step failed", self._thread.name, exc_info=error)
             self._failures, self._last_failure = self._failures + 1, message
-            return message
+            return one_line(error)
         return ""
 
     def _read_on(self) -> None:

@@ -208,6 +208,10 @@ def _row_counts(lake: Path) -> Mapping[str, int]:
 
 
 def _events(now: Platform, then: Platform) -> Iterator[Data]:
+    is_on_server = now.settings.stream.log != "embedded"
+    if is_on_server and any(row["name"].startswith("Source/") for row in _resources(now, then)):
+        advice = "later events stay in the log: apply your current sources before tondo up"
+        yield report_row("stream", "all", advice)
     for stream in sorted(now.home.log.glob("*/partitions")):
         name = stream.parent.name
         new = _end(now, name) - _end(then, name)

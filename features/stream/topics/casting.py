@@ -6,6 +6,7 @@ decides which messages share a batch.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Sequence
 from typing import Any, TypeVar
@@ -20,7 +21,8 @@ from tondo.features.reading.numbers import HINTS
 from tondo.features.stream.topics.logical import Refused
 
 Key = TypeVar("Key", bound=Hashable)
-_OPTIONS = " For a topic, set such options in the source: times=, dates= or decimal=."
+_OPTION = re.compile(r"--(times|dates|decimal) '?([\w/-]+|[.,])'?")
+"""An option in the hints for files, which a topic has as an argument of its source."""
 
 
 def by_group(
@@ -59,4 +61,4 @@ def _refusal(column: Column, error: Exception) -> Refused:
     what = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
     if error.hint in HINTS.values():
         return Refused(what, f"{error.hint} Or declare another type in the source.")
-    return Refused(what, error.hint + _OPTIONS if "--" in error.hint else error.hint)
+    return Refused(what, _OPTION.sub(r'\1="\2"', error.hint))
