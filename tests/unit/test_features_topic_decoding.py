@@ -47,6 +47,7 @@ def client(registry: SchemaRegistry) -> SchemaRegistryClient:
         ([1], "not an object", {}),
         (b"\0\0\0\0\7", "stream.registry_url", {}),
         ({"id": "x", "at": AT}, "column 'id': 'x' is not int. Write", {"at": AT * 1_000}),
+        ({"id": 1, "at": "2025-01-01 10:00"}, 'times="Europe/Berlin", or', {"id": 1}),
         ({"id": 1}, "no at", {"id": 1}),
         ({"id": 1, "at": 253_402_214_400_000}, "times=", {"id": 1}),
     ],

@@ -21,7 +21,7 @@ from tondo.features.reading.numbers import HINTS
 from tondo.features.stream.topics.logical import Refused
 
 Key = TypeVar("Key", bound=Hashable)
-_OPTION = re.compile(r"--(times|dates|decimal) '?([\w/-]+|[.,])'?")
+_OPTION = re.compile(r"--(times|dates|decimal)(?: ([A-Z][\w/]+|\w+-first|serial|[mun]?s\b|[.,]))?")
 """An option in the hints for files, which a topic has as an argument of its source."""
 
 
@@ -61,4 +61,4 @@ def _refusal(column: Column, error: Exception) -> Refused:
     what = error.what.removeprefix(str(column)).removeprefix(", row 1").lstrip(": ")
     if error.hint in HINTS.values():
         return Refused(what, f"{error.hint} Or declare another type in the source.")
-    return Refused(what, _OPTION.sub(r'\1="\2"', error.hint))
+    return Refused(what, _OPTION.sub(r'\1="\2"', error.hint).replace('=""', "="))
