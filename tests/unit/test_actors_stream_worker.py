@@ -56,7 +56,8 @@ class Partition:
 
     def stats(self) -> dict[str, Any]:
         """Nothing yet."""
-        return dict.fromkeys(OUTCOMES, 0) | {"offset": 0, "oldest": None, "quarantined": 0}
+        counts = [*OUTCOMES, "offset", "quarantined", "rejected_after_copy"]
+        return dict.fromkeys(counts, 0) | {"oldest": None}
 
     def close(self) -> None:
         """Nothing to do."""
