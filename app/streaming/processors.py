@@ -40,7 +40,9 @@ def streamed_source(library: Library, stream: str) -> Source:
     sources = [source for source in library.sources() if source.stream == stream]
     if not sources:
         streams = [source.stream for source in library.sources() if source.stream is not None]
-        raise NotFound(f"no source has the stream {stream!r}", did_you_mean(stream, streams, ""))
+        raise NotFound(
+            f"no source has the stream {stream!r}", did_you_mean(stream, streams, "streams")
+        )
     if len(sources) > 1:
         raise Conflict(
             f"several sources have the stream {stream!r}: {', '.join(s.name for s in sources)}",

@@ -159,6 +159,9 @@ def _count_possible_thousands(texts: pa.Array) -> int:
 def ints(column: Column, texts: pa.Array) -> pa.Array:
     """Parses whole numbers; 2.0 is accepted."""
     if (numbers := strict_cast(texts, pa.int64())) is not None:
+        # Arrow also reads hexadecimal numbers, and lets those from 2^63 on wrap around.
+        has_wrapped = pc.and_(pc.less(numbers, 0), pc.starts_with(texts, "0"))
+        _check(column, texts, pc.invert(pc.fill_null(has_wrapped, False)), "int")
         return numbers
     return _numbers(column, blanked(texts, _NOT_A_NUMBER), "int", pa.int64())
 

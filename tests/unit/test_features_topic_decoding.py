@@ -48,6 +48,7 @@ def client(registry: SchemaRegistry) -> SchemaRegistryClient:
         (b"\0\0\0\0\7", "stream.registry_url", {}),
         ({"id": "x", "at": AT}, "column 'id': 'x' is not int. Write", {"at": AT * 1_000}),
         ({"id": 1, "at": "2025-01-01 10:00"}, 'times="Europe/Berlin", or', {"id": 1}),
+        ({"id": "0xFFFFFFFFFFFFFFFF", "at": AT}, "is not int", {"at": AT * 1_000}),
         ({"id": 1}, "no at", {"id": 1}),
         ({"id": 1, "at": 253_402_214_400_000}, "times=", {"id": 1}),
     ],
@@ -137,6 +138,14 @@ def test_json_schema_references_keep_units(registry: SchemaRegistry, client: Any
     schema = {"title": "O", "$ref": "#/definitions/row", "definitions": definitions}
     written = serialized(JSONSerializer(json.dumps(schema), client), {"at": 864_000_000})
     assert conversion({"at": datetime}, registry.url)([written]) == [[{"at": 240 * HOUR}]]
+
+
+def test_a_protobuf_value_of_another_type_is_not_zero(registry: SchemaRegistry, client) -> None:
+    """The producer wrote a float where the schema has a double."""
+    kind = protobuf_class("decoding.Mismatch", x="double")
+    data = serialized(ProtobufSerializer(kind, client), kind()).value + bytes.fromhex("0d00002040")
+    ((row,),) = conversion({"kafka.time": datetime, "x": float}, registry.url)([message(data)])
+    assert "does not match its schema" in row[PROBLEM]
 
 
 def test_avro_types_in_bytes(registry: SchemaRegistry, client: Any) -> None:

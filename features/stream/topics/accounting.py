@@ -116,7 +116,7 @@ class Accounting:
             progress.notices.setdefault(
                 "snapshot",
                 f"Debezium began another snapshot at offset {message.offset} of partition "
-                f"{message.partition}, so rows that it sent before count twice. If that affects "
+                f"{message.partition}, so any rows that it sent before count twice. If that affects "
                 "your features, take a snapshot into a new topic, and read it into a new table.",
             )
         cursor.is_in_snapshot = mark != "last"

@@ -141,8 +141,10 @@ def _simplifier(dtype: DType, kind: type) -> Callable[[Any], Any] | None:
     """The function that brings values of a kind closer to a type, if there is one."""
     if simplify := _FOR_TYPE.get((kind, dtype)) or _FOR_ANY_TYPE.get(kind):
         return simplify
-    if dtype == "time" or kind is logical.ProtobufTimestamp:
+    if dtype == "time":
         return None
+    if kind is logical.ProtobufTimestamp or (issubclass(kind, logical.Ticks) and dtype == "str"):
+        return lambda _: Refused(f"it is a time, not {dtype}", "Declare the column as datetime.")
     if kind is logical.LocalText:
         return str
     return int if issubclass(kind, logical.Ticks | logical.Span) else None

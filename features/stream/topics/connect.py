@@ -122,6 +122,6 @@ def _record(labels: Mapping[str, _Label], record: dict[str, Any]) -> dict[str, A
 
 
 def _decimal(scale: Any, value: Any) -> Decimal | float:
-    if isinstance(value, str):
+    if isinstance(value, str) and value:
         return scaled_decimal(b64decode(value, validate=True), int(scale))
     return value if isinstance(value, float) else Decimal(value)  # decimal.format=NUMERIC

@@ -11,6 +11,7 @@ from zoneinfo import ZoneInfo
 
 import numpy as np
 from google.protobuf import json_format
+from google.protobuf.unknown_fields import UnknownFieldSet
 
 from tondo.features.stream.topics.logical import (
     Composite,
@@ -74,6 +75,9 @@ def _message(descriptor: Any, readers: dict[str, Read]) -> Read:
             key: None if optional and not message.HasField(key) else convert(getattr(message, key))
             for key, optional, convert in plan
         }
+        for unknown in UnknownFieldSet(message):  # the parser skips values of another type
+            if field := descriptor.fields_by_number.get(unknown.field_number):
+                fields[field.name] = Refused("the value does not match its schema")
         return Composite(fields, _attempt(combine, message)) if combine else fields
 
     readers[name] = read  # before its fields, because a type may contain itself
