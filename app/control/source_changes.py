@@ -13,6 +13,11 @@ def reinterpretations(old: Source, new: Source) -> Iterator[str]:
     """A note for each changed field that applies to existing rows as well as to new ones."""
     if old.table != new.table:
         yield f"the rows in {old.table} no longer count: they are not copied to {new.table}"
+        if new.topic and old.stream == new.stream:
+            yield (
+                "its dead letters can no longer be replayed; to read the topic from its start, "
+                "give the source a new name too"
+            )
         return
     if {*old.id_columns} != {*new.id_columns}:
         yield f"event_id= applies to stored rows too: {_duplicates(old, new)}"

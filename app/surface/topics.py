@@ -20,6 +20,8 @@ def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
     result = here().replay(source)
     lines = [f"replayed {counted(result['replayed'], 'dead letter')}; {result['left']:,} left"]
     lines += [f"  {each['messages']:,}: {each['reason']}" for each in result["reasons"]]
+    if others := result["left"] - sum(each["messages"] for each in result["reasons"]):
+        lines.append(f"  {others:,}: other reasons")
     show_one(result, output, lambda: "\n".join(lines))
 
 
@@ -38,8 +40,8 @@ def resume(
 ) -> None:
     """Continue reading a topic that has stopped.
 
-    Without --from, it sets aside the waiting messages that do not fit, and acknowledges those that
-    retention has removed.
+    Without --from, it sets aside the waiting messages that do not fit, and acknowledges alerts, such
+    as for messages that retention has removed.
     """
     result = here().resume(source, start)
     show_one(result, output, lambda: "\n".join(result["actions"]) or "nothing to do")

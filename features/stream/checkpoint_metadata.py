@@ -78,7 +78,9 @@ def check_columns(checkpoint: Checkpoint, source: Source) -> None:
             raise DefinitionError(
                 f"the stream {source.stream!r} has {name!r} as {dtype}, "
                 f"but source {source.name!r} now declares {source.columns[name]}",
-                "Give the column another name, or the source another stream and table.",
+                "Give the source another name and table, which reads the topic from its start."
+                if source.topic
+                else "Give the column another name, or the source another stream and table.",
             )
 
 

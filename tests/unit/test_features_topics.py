@@ -299,6 +299,29 @@ def test_another_snapshot_raises_an_alert(kinds, has_alert):
     assert ("another snapshot" in feed.report()["alert"]) == has_alert
 
 
+def test_losses_around_a_recreated_topic_are_counted():
+    """The old one had a backlog, and the new one loses messages during the stop."""
+    pipeline = Pipeline()
+    pipeline.topic.produce("garbage", 130)
+    with pytest.raises(Stopped):
+        pipeline.drain()
+    pipeline.topic.recreate()
+    pipeline.topic.produce("good", 5)
+    pipeline.topic.expire()
+    pipeline.feeds[0].resume("earliest")
+    report = pipeline.drain().report()
+    assert (report["messages"], report["unread"]) == (101, 34)
+    assert "30 offsets of the old topic were not read. offsets 0 to 3" in report["alert"]
+
+
+def test_a_run_of_late_messages_raises_an_alert():
+    """An outage alone can cause it."""
+    pipeline = Pipeline(source=replace(SOURCE, lateness=days(1)))
+    pipeline.topic.produce("good", 100)
+    pipeline.clock.advance(days(2))
+    assert "in a row were late" in pipeline.drain().report()["alert"]
+
+
 def test_a_gap_is_reported_until_it_is_acknowledged():
     """Messages that expired before the first connection are no gap."""
     pipeline = Pipeline()

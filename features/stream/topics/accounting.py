@@ -9,7 +9,7 @@ from typing import Any
 from tondo.features.sources import APPENDED
 from tondo.features.stream.log import Event
 from tondo.features.stream.message_letters import MESSAGE
-from tondo.features.stream.screen import ACCEPTED, OUTCOME, PROBLEM
+from tondo.features.stream.screen import ACCEPTED, LATE, OUTCOME, PROBLEM
 from tondo.features.stream.topics.changes import SNAPSHOT
 from tondo.features.stream.topics.conversion import Conversion, Message
 from tondo.features.stream.topics.history import History
@@ -100,6 +100,12 @@ class Accounting:
             self._extend_run(message, row[PROBLEM], cursor, counts.next_letter)
         else:
             cursor.misfits = 0
+        cursor.late = cursor.late + 1 if row.get(OUTCOME) == LATE else 0
+        if cursor.late == MOST_MISFITS:
+            progress.notices["late"] = (
+                f"{MOST_MISFITS} messages in a row were late, and are dead letters. To count "
+                f"them, raise lateness= and run `tondo features replay {self._source.name}`."
+            )
         if PROBLEM in row:
             row[MESSAGE] = self._history.letters.describe(message, counts.next_letter)
             counts.dead_letters += 1
@@ -116,7 +122,7 @@ class Accounting:
             progress.notices.setdefault(
                 "snapshot",
                 f"Debezium began another snapshot at offset {message.offset} of partition "
-                f"{message.partition}, so any rows that it sent before count twice. If that affects "
+                f"{message.partition}, so any rows sent before count twice. If that affects "
                 "your features, take a snapshot into a new topic, and read it into a new table.",
             )
         cursor.is_in_snapshot = mark != "last"

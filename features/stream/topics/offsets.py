@@ -30,6 +30,9 @@ def compare(progress: Progress, ends: Ends) -> None:
     for partition, (first, end) in ends.items():
         is_added = 0 < progress.partitions <= partition
         cursor = progress.cursors.setdefault(partition, Cursor(0 if is_added else first))
+        # In the history each change is a commit to the lake, so only a doubled backlog counts.
+        if progress.has_history or end - cursor.next > 2 * (cursor.end - cursor.next):
+            cursor.end = max(cursor.end, end)
         if cursor.next > end and not cursor.rewound:
             cursor.rewound = f"ended at offset {end}, but had been read up to {cursor.next}"
         if cursor.next < first and not cursor.rewound:
@@ -48,21 +51,25 @@ def require_continuity(source: Source, progress: Progress, topic: str) -> None:
             f"{source.table} already has this topic's messages, from the source "
             f"{progress.copied_by}, and they would count twice",
             f"Keep that name, or use a new table. Or delete {progress.copied_by}, and name the "
-            f"first messages that it did not read: `{command} 0:OFFSET` or `{command} {LATEST}`.",
+            f"first messages that it did not read: `{command} 0:OFFSET,1:OFFSET…`. To skip all, "
+            f"use `--from {LATEST}`.",
         )
     if progress.topic != topic:
         raise Stopped(
-            f"{source.topic} is not the topic that was read before: it was recreated or replaced",
+            f"{source.topic} is not the topic that was read before: it was recreated or replaced, "
+            "and any messages that were still waiting in the old one are lost",
             f"If all its messages are new, run `{command} {EARLIEST}`. If they are copies of "
             f"earlier ones, run `{command} {LATEST}`.",
         )
-    for partition, cursor in progress.cursors.items():
-        if cursor.rewound:
-            raise Stopped(
-                f"offsets went back: partition {partition} {cursor.rewound}",
-                f"Name the first new message with `{command} {partition}:OFFSET`, or skip all "
-                f"that are there with `{command} {LATEST}`.",
-            )
+    rewound = {number: each.rewound for number, each in progress.cursors.items() if each.rewound}
+    if rewound:
+        signs = "; ".join(f"partition {number} {sign}" for number, sign in rewound.items())
+        positions = ",".join(f"{number}:OFFSET" for number in rewound)
+        raise Stopped(
+            f"offsets went back, so unread messages may be lost: {signs}",
+            f"Name the first new message with `{command} {positions}`, or skip all that are "
+            f"there with `{command} {LATEST}`.",
+        )
 
 
 def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str) -> list[str]:
@@ -73,8 +80,7 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
     named, is_new = named_offsets(start), progress.topic != topic
     used = progress.positions
     if is_new:
-        progress.topic, progress.copied_by = topic, ""
-        progress.cursors = {partition: Cursor(first) for partition, (first, _) in ends.items()}
+        _switch_topic(progress, topic, ends, is_all_new=start == EARLIEST)
     moves = []
     for partition in [p for p, cursor in progress.cursors.items() if is_new or cursor.rewound]:
         first, end = ends[partition]
@@ -82,7 +88,7 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
         if not first <= offset <= end:
             raise BadInput(
                 f"partition {partition} needs an offset from {first} to {end}",
-                f"Add one to --from, as in {partition}:{end}.",
+                f"Add {partition}:OFFSET to --from, with the offset of its first new message.",
             )
         if start == EARLIEST and not (is_new or source.id_columns):
             raise BadInput(
@@ -99,6 +105,16 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
         progress.cursors[partition] = Cursor(offset, is_in_snapshot=False)
         moves.append(f"partition {partition} continues at offset {offset}")
     return moves or (["the new topic is followed"] if is_new else [])
+
+
+def _switch_topic(progress: Progress, topic: str, ends: Ends, *, is_all_new: bool) -> None:
+    """Starts at the beginning of another topic, and records what was lost of both."""
+    if lost := sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values()):
+        progress.counts.unread += lost
+        progress.notices["old topic"] = f"at least {lost:,} offsets of the old topic were not read."
+    progress.topic, progress.copied_by = topic, ""
+    progress.cursors = {p: Cursor(0 if is_all_new else first) for p, (first, _) in ends.items()}
+    compare(progress, ends)
 
 
 def named_offsets(start: str) -> dict[int, int]:

@@ -52,6 +52,10 @@ class Cursor:
     """Later offsets that an interrupted attempt has already stored as dead letters."""
     rewound: str = ""
     """How it showed that offsets went back. New messages may hide that, so it is remembered."""
+    end: int = 0
+    """An offset that the partition is known to have reached."""
+    late: int = 0
+    """How many messages in a row were late."""
     is_in_snapshot: bool | None = None
     """Whether the last event was part of a snapshot of Debezium; None before the first."""
 
