@@ -71,7 +71,7 @@ class Topic:
         row = json.dumps({"id": number, "at": AT, "size": "XL" if kind == "fixable" else 1})
         row = row.replace("size", "SIZE") if kind == "renamed" else row
         if kind.startswith("snapshot"):
-            source = {"snapshot": kind.split()[-1]}
+            source = {"snapshot": kind.split()[-1], "table": kind.split()[0]}
             row = json.dumps({"op": "r", "after": json.loads(row), "source": source})
         value = {"garbage": b"\xff?", "tombstone": None}.get(kind, row.encode())
         return Message(partition, offset, AT * 1_000, self.is_appended, b"%d" % number, value)

@@ -54,6 +54,7 @@ def test_changes_become_rows(event: dict[str, Any], images: list[tuple[int, bool
     [
         (change("u", None, NEW), FULL),
         (change("d", OLD | {"x": 0, "note": None}, None), FULL),
+        (change("d", OLD | {"x": 0, "point": {"x": 0, "wkb": "AQEAAAAA"}}, None), FULL),
         (change("u", OLD | {"x": "?"}, NEW), "is not int"),
         (change("u", OLD, NEW | {"x": "?"}), "is not int"),
         (change("u", None, json.dumps(NEW), "mongodb"), "with_pre_image"),

@@ -284,6 +284,7 @@ def test_a_new_table_does_not_wait_for_the_history():
     ("kinds", "has_alert"),
     [
         (["garbage", "snapshot first", "snapshot", "snapshot last", "good"], False),
+        (["snapshot first", "snapshot_of_another_shard first_in_data_collection"], False),
         (["snapshot", "good", "snapshot"], True),
         (["snapshot first", "snapshot first"], True),
         (["snapshot last", "snapshot last"], True),

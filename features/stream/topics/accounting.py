@@ -118,14 +118,18 @@ class Accounting:
         """Reports a snapshot that follows changes, or starts again after an interruption."""
         was, ids = cursor.is_in_snapshot, self._source.id_columns
         has_stable_ids = ids and not any(n.startswith(("source.", "kafka.", "ts_")) for n in ids)
-        if (was is False or (was and mark.startswith("first"))) and not has_stable_ids:
+        stage, _, table = mark.partition(" ")
+        has_restarted = stage.startswith("first") and table in cursor.snapshot_tables
+        if table not in cursor.snapshot_tables:
+            cursor.snapshot_tables.append(table)
+        if (was is False or has_restarted) and not has_stable_ids:
             progress.notices.setdefault(
                 "snapshot",
                 f"Debezium began another snapshot at offset {message.offset} of partition "
                 f"{message.partition}, so any rows sent before count twice. If that affects "
                 "your features, take a snapshot into a new topic, and read it into a new table.",
             )
-        cursor.is_in_snapshot = mark != "last"
+        cursor.is_in_snapshot = stage != "last"
 
     def _extend_run(self, message: Message, reason: str, cursor: Cursor, number: int) -> None:
         if message.offset < cursor.tolerated_until:

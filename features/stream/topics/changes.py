@@ -15,7 +15,8 @@ from tondo.features.stream.topics.mongodb_updates import updated
 Row = dict[str, Any]
 FULL_IDENTITY = "In PostgreSQL, run ALTER TABLE … REPLICA IDENTITY FULL."
 SNAPSHOT = "__snapshot"
-"""Marks a row of a snapshot with Debezium's ``source.snapshot``, such as "first"."""
+"""Marks a row of a snapshot with ``source.snapshot``, such as "first", and its table."""
+_ORIGIN = ("snapshot", "name", "db", "schema", "table", "collection")
 _ENVELOPE = frozenset({"before", "after", "op"})
 _TIMES = {"ts_ms": Millis, "ts_us": Micros, "ts_ns": Nanos}
 _METADATA = ("source", "op", "transaction", *_TIMES)
@@ -80,7 +81,7 @@ class Changes:
             if not isinstance((after or before or {}).get(name.partition(".")[0], {}), dict):
                 metadata[name] = value_of(metadata, name)
         if change["op"] == "r":
-            metadata[SNAPSHOT] = value_of(change, "source.snapshot")
+            metadata[SNAPSHOT] = " ".join(str(value_of(change, f"source.{n}")) for n in _ORIGIN)
         problem = self._missing_row(change, before, after)
         if self._flag and before and self._is_only_key(change, before, defaults, keys):
             problem = Refused("the old row seems to have only its key", FULL_IDENTITY)
@@ -164,7 +165,8 @@ def _is_zero(value: Any) -> bool:
     if isinstance(value, Composite):
         return _is_zero(value.value)
     if isinstance(value, dict):
-        return all(map(_is_zero, value.values()))
+        # The filler for a geometry has a header, and then zeros.
+        return all(_is_zero(part) for name, part in value.items() if name != "wkb")
     if isinstance(value, str):
         return _ZERO.fullmatch(value) is not None
     return not any(value) if isinstance(value, bytes) else isinstance(value, Refused) or not value

@@ -58,6 +58,8 @@ class Cursor:
     """How many messages in a row were late."""
     is_in_snapshot: bool | None = None
     """Whether the last event was part of a snapshot of Debezium; None before the first."""
+    snapshot_tables: list[str] = field(default_factory=list)
+    """The tables that snapshots had; several if shards are routed into one topic."""
 
 
 @dataclass(slots=True)
