@@ -285,6 +285,8 @@ class StreamWorker:
         self._topic.close()
         for thread in (self._thread, self._copier):
             thread.join(timeout=_PATIENCE)
+        if self._processor is not None and self._processor.source.topic:
+            self._attempt(self.land)  # a renamed source continues after what this one has copied
         self._attempt(self._copy)
         self._release()
 

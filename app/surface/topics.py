@@ -40,8 +40,8 @@ def resume(
 ) -> None:
     """Continue reading a topic that has stopped.
 
-    Without --from, it sets aside the waiting messages that do not fit, and acknowledges alerts, such
-    as for messages that retention has removed.
+    Without --from, it sets aside the waiting messages that do not fit, and acknowledges alerts,
+    such as for messages that retention has removed.
     """
     result = here().resume(source, start)
     show_one(result, output, lambda: "\n".join(result["actions"]) or "nothing to do")

@@ -254,19 +254,27 @@ def test_reused_offsets_cannot_be_ids():
 
 @pytest.mark.parametrize("is_appended", [False, True])
 def test_a_renamed_source_does_not_copy_the_topic_again(is_appended):
-    """It has a new log, but the same table."""
+    """It has a new log, but the same table. The same holds when the rename is reverted."""
     pipeline = Pipeline(is_appended=is_appended)
     pipeline.topic.produce("good", 2)
     pipeline.drain()
     pipeline.source = replace(SOURCE, name="sales", stream=SOURCE.topic)
-    pipeline.log = FailingLog(1, pipeline.clock)
+    first_log, pipeline.log = pipeline.log, FailingLog(1, pipeline.clock)
     pipeline.operate("restart")
     pipeline.topic.produce("good", 1)
     with pytest.raises(Stopped, match="from the source orders"):
         pipeline.drain()
     pipeline.feeds[0].resume("0:2")
     pipeline.drain()
-    assert sorted(pipeline.lake.scan("lake.orders")["id"].to_pylist()) == [0, 1, 2]
+    pipeline.source, pipeline.log = SOURCE, first_log
+    pipeline.topic.produce("good", 1)
+    for _ in range(2):
+        pipeline.operate("restart")
+        with pytest.raises(Stopped, match="from the source sales"):
+            pipeline.drain()
+    pipeline.feeds[0].resume("0:3")
+    pipeline.drain()
+    assert sorted(pipeline.lake.scan("lake.orders")["id"].to_pylist()) == [0, 1, 2, 3]
 
 
 def test_a_new_table_does_not_wait_for_the_history():

@@ -103,7 +103,7 @@ class Accounting:
         cursor.late = cursor.late + 1 if row.get(OUTCOME) == LATE else 0
         if cursor.late == MOST_MISFITS:
             progress.notices["late"] = (
-                f"{MOST_MISFITS} messages in a row were late, and are dead letters. To count "
+                f"{MOST_MISFITS} messages in a row were late, and were set aside. To count "
                 f"them, raise lateness= and run `tondo features replay {self._source.name}`."
             )
         if PROBLEM in row:

@@ -268,8 +268,10 @@ class TopicFeed:
     def _connect(self) -> None:
         progress, ends = self._inspect()
         self._save(progress)
-        if progress.has_history and not self._history.progress().has_history:
-            self._history.add([], [], progress)  # the source has moved to another table
+        if progress.has_history:
+            marked = self._history.progress()
+            if not marked.has_history or marked.topic != progress.topic:
+                self._history.add([], [], progress)  # the source has another table or topic
         offsets.require_continuity(self._source, progress, self._described[0])
         starts = progress.positions
         for partition, cursor in progress.cursors.items():
@@ -286,10 +288,10 @@ class TopicFeed:
         mine = range(self._partition, partitions, self._log.partitions)
         ends = {partition: self._reader.ends(partition) for partition in mine}
         progress = deepcopy(self._progress)
-        if not progress.topic:
-            progress.copied_by = "" if self._source.id_columns else self._history.copied_by(topic)
-            progress.topic = "" if progress.copied_by else topic
-        if progress.topic == topic:
+        offsets.compare_copies(self._source, progress, self._history.other_copies(topic))
+        if not progress.copied_by:
+            progress.topic = progress.topic or topic
+        if progress.topic == topic and not progress.copied_by:
             offsets.compare(progress, ends)
             progress.partitions = partitions
         return progress, ends

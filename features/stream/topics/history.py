@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from hashlib import sha256
 from typing import Any
@@ -54,15 +55,22 @@ class History:
                 counts.dead_letters += added
         return progress
 
-    def copied_by(self, topic: str) -> str:
-        """Another stream that has read the topic with this id into the table; empty if none."""
+    def other_copies(self, topic: str) -> dict[str, int]:
+        """The other streams that read the topic with this id into the table.
+
+        Each has a number that grows whenever it adds rows.
+        """
         if self.source.table not in self._lake.tables():
-            return ""
-        for mark, text in self._lake.describe(self.source.table).summary.items():
+            return {}
+        marks, copies = self._lake.describe(self.source.table).summary, Counter[str]()
+        for mark, text in marks.items():
             match = _ANY_MARK.fullmatch(mark)
-            if match and match[1] != self.source.stream and orjson.loads(text)["topic"] == topic:
-                return match[1]
-        return ""
+            if match and match[1] != self.source.stream:
+                progress = Progress.from_data(orjson.loads(text))
+                if progress.topic == topic:
+                    landed = int(marks.get(mark.removesuffix(".topic"), 0))
+                    copies[match[1]] += progress.counts.events + landed
+        return dict(copies)
 
     def add(self, rows: Sequence[Mapping[str, Any]], times: Sequence[int], to: Progress) -> None:
         """Adds the rows of messages with these times, together with the progress after them."""

@@ -43,6 +43,18 @@ def compare(progress: Progress, ends: Ends) -> None:
             _skip_to(first, cursor, progress)
 
 
+def compare_copies(source: Source, progress: Progress, copies: dict[str, int]) -> None:
+    """Records another stream that has added the topic's messages to the table in the meantime."""
+    known = progress.other_copies
+    if known is None:  # an earlier release did not record them
+        known = copies if progress.topic else {}
+    streams = [
+        name for name in copies if copies[name] != known.get(name) or name == progress.copied_by
+    ]
+    progress.copied_by = streams[0] if streams and not source.id_columns else ""
+    progress.other_copies = copies
+
+
 def require_continuity(source: Source, progress: Progress, topic: str) -> None:
     """Raises Stopped if the stored positions no longer mean the same messages."""
     command = f"tondo features resume {source.name} --from"
@@ -50,9 +62,9 @@ def require_continuity(source: Source, progress: Progress, topic: str) -> None:
         raise Stopped(
             f"{source.table} already has this topic's messages, from the source "
             f"{progress.copied_by}, and they would count twice",
-            f"Keep that name, or use a new table. Or delete {progress.copied_by}, and name the "
-            f"first messages that it did not read: `{command} 0:OFFSET,1:OFFSET…`. To skip all, "
-            f"use `--from {LATEST}`.",
+            f"Keep that name, or use a new table. Or, once {progress.copied_by} is deleted, run "
+            f"`{command} 0:OFFSET,1:OFFSET…` with the offsets of its consumer group, or skip all "
+            f"waiting messages with `--from {LATEST}`.",
         )
     if progress.topic != topic:
         raise Stopped(
@@ -77,7 +89,7 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
 
     Raises BadInput if ``start`` does not fit them.
     """
-    named, is_new = named_offsets(start), progress.topic != topic
+    named, is_new = named_offsets(start), progress.topic != topic or bool(progress.copied_by)
     used = progress.positions
     if is_new:
         _switch_topic(progress, topic, ends, is_all_new=start == EARLIEST)
@@ -109,7 +121,8 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
 
 def _switch_topic(progress: Progress, topic: str, ends: Ends, *, is_all_new: bool) -> None:
     """Starts at the beginning of another topic, and records what was lost of both."""
-    if lost := sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values()):
+    lost = sum(max(0, cursor.end - cursor.next) for cursor in progress.cursors.values())
+    if lost and progress.topic != topic:
         progress.counts.unread += lost
         progress.notices["old topic"] = f"at least {lost:,} offsets of the old topic were not read."
     progress.topic, progress.copied_by = topic, ""

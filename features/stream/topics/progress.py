@@ -79,6 +79,8 @@ class Progress:
     """The first dead letter of a run that must be replayed before the stream continues."""
     partitions: int = 0
     """How many partitions the topic had; 0 if unknown."""
+    other_copies: dict[str, int] | None = None
+    """The last result of ``History.other_copies``; None if unknown."""
     copied_by: str = ""
     """Another stream that has copied this topic into the same table, until somebody resumes."""
     missing: dict[str, int] = field(default_factory=dict)
