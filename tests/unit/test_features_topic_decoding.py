@@ -148,6 +148,14 @@ def test_a_protobuf_value_of_another_type_is_not_zero(registry: SchemaRegistry, 
     assert "does not match its schema" in row[PROBLEM]
 
 
+@pytest.mark.parametrize("number", [864_000_000, 864_000_000.0, "864000000"])
+def test_a_declared_unit_holds_however_the_number_is_written(number) -> None:
+    """By its size, it would be seconds."""
+    field = {"field": "at", "name": "org.apache.kafka.connect.data.Timestamp"}
+    value = {"schema": {"type": "struct", "fields": [field]}, "payload": {"at": number}}
+    assert conversion({"at": datetime})([message(value)]) == [[{"at": 240 * HOUR}]]
+
+
 def test_avro_types_in_bytes(registry: SchemaRegistry, client: Any) -> None:
     """A decimal keeps digits beyond its declared precision."""
     schema = avro_record(

@@ -306,6 +306,10 @@ def test_another_snapshot_raises_an_alert(kinds, has_alert):
         pipeline.operate("restart")
         feed = pipeline.drain()
     assert ("another snapshot" in feed.report()["alert"]) == has_alert
+    if has_alert:
+        feed.resume()
+        pipeline.topic.produce("snapshot incremental", 1)
+        assert "another snapshot" in pipeline.drain().report()["alert"]
 
 
 def test_losses_around_a_recreated_topic_are_counted():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from base64 import b64decode
 from codecs import BOM_UTF8
 from collections.abc import Callable, Mapping
@@ -94,7 +95,7 @@ def _fields(schema: _Schema) -> dict[str, _Schema]:
 def _compile(schema: _Schema) -> _Label | None:
     """The function that labels values of a schema; None if they need no label."""
     if label := LABELS.get(schema.get("name", "")):
-        return lambda value: label(value) if issubclass(label, type(value)) else value
+        return partial(_labelled, label)
     if schema.get("name") == _DECIMAL:
         return partial(_decimal, (schema.get("parameters") or {}).get("scale"))
     if schema.get("type") == "bytes":
@@ -105,6 +106,12 @@ def _compile(schema: _Schema) -> _Label | None:
         return lambda values: {key: _apply(entry, value) for key, value in dict(values).items()}
     labels = {name: inner for name, part in _fields(schema).items() if (inner := _compile(part))}
     return partial(_record, labels) if labels else None
+
+
+def _labelled(label: type, value: Any) -> Any:
+    """The value with its label, also if a number was written as text or with a fraction."""
+    is_number = re.fullmatch(r"-?\d+", value) if type(value) is str else type(value) is float
+    return label(value) if is_number or issubclass(label, type(value)) else value
 
 
 def _apply(label: _Label | None, value: Any) -> Any:

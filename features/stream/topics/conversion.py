@@ -102,7 +102,7 @@ class Conversion:
             raise
         except Exception as error:  # producers write what no decoder expects
             what = f"it cannot be read: {getattr(error, 'what', error)}"
-            return [{}], None, Refused(what, getattr(error, "hint", ""))
+            return [{}], None, Refused(what, getattr(error, "hint", "") or "Check its producer.")
 
     def _with_metadata(self, row: Row, message: Message) -> Row:
         metadata: Row = {
