@@ -176,7 +176,7 @@ def longer_keys(scope: Scope) -> frozenset[str]:
     if more or not scope.platform.has_lake:
         return frozenset()
     lake, keys = scope.platform.lake(), set[str]()
-    for table in (name for name in lake.tables() if name in scope.lineage.tables):
+    for table in (n for n in lake.tables() if n.removesuffix(DEAD_LETTERS) in scope.lineage.tables):
         texts = {each.name for each in lake.describe(table).schema if pa.types.is_string(each.type)}
         for name in texts.intersection(chain(*scope.lineage.table(table).erased)):
             for snapshot in fullest(lake.history(table).snapshots):

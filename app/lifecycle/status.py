@@ -275,6 +275,8 @@ def _partition(health: Mapping[str, Any] | None) -> str:
         parts.append(f"{health['quarantined_events']:,} quarantined, see its dead letters")
     if "topic" in health:
         parts += filter(None, [_message_counts(health), health["topic"]["alert"]])
+    if health.get("is_starting"):
+        parts.append("connecting")
     if health["failing"]:
         parts.append(
             f"failing for {health['behind_seconds']:.0f} s: {health['failing'].splitlines()[0]}"

@@ -35,12 +35,18 @@ buying = f.FeatureView("buying", entity=buyer, source=orders, features={"n": f.c
 """
 
 
-@pytest.mark.parametrize("place", ["history", "log", "log and lake"])
-def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place):
+@pytest.mark.parametrize(
+    ("place", "keys"),
+    [
+        *((place, ("buyer-77", "buyer-770")) for place in ("history", "log", "log and lake")),
+        ("log and lake", ("jörg@example.com", "björg@example.com")),
+    ],
+)
+def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place, keys):
     """The key is in a column, in a renamed field, in broken JSON, or only in the message's key."""
     pairs = [
         pair
-        for key in (b"buyer-77", b"buyer-770")
+        for key in map(str.encode, keys)
         for pair in (
             (b"", b'{"buyer": "%s", "at": "soon"}' % key),
             (b"", b'{"client": "%s"}' % key),
@@ -69,7 +75,7 @@ def test_only_the_entitys_dead_letters_are_erased(tmp_path, monkeypatch, place):
             feed.step()
     if place != "log":
         land()
-    subject = subject_of(platform.library(), "buyer", {"buyer": "buyer-77"})
+    subject = subject_of(platform.library(), "buyer", {"buyer": keys[0]})
     assert erase(platform, platform.library(), subject, lambda *_: None)["complete"]
     land()
     letters = platform.lake().scan("lake.orders_dead_letters").to_pylist()

@@ -273,7 +273,7 @@ def test_a_renamed_source_does_not_copy_the_topic_again(is_appended):
         with pytest.raises(Stopped, match="from the source sales"):
             pipeline.drain()
     pipeline.feeds[0].resume("0:3")
-    pipeline.drain()
+    assert pipeline.drain().report()["unread"] == 0
     assert sorted(pipeline.lake.scan("lake.orders")["id"].to_pylist()) == [0, 1, 2, 3]
 
 

@@ -90,7 +90,7 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
     Raises BadInput if ``start`` does not fit them.
     """
     named, is_new = named_offsets(start), progress.topic != topic or bool(progress.copied_by)
-    used = progress.positions
+    used, is_takeover = progress.positions, bool(progress.copied_by)
     if is_new:
         _switch_topic(progress, topic, ends, is_all_new=start == EARLIEST)
     moves = []
@@ -113,7 +113,8 @@ def move(source: Source, progress: Progress, topic: str, ends: Ends, start: str)
                 f"partition {partition} reuses offsets, so new messages would look like repeats",
                 "Remove event_id from the source, and apply it first.",
             )
-        _skip_to(offset, progress.cursors[partition], progress)
+        if not (is_takeover and named):  # the other source has read what comes before
+            _skip_to(offset, progress.cursors[partition], progress)
         progress.cursors[partition] = Cursor(offset, is_in_snapshot=False)
         moves.append(f"partition {partition} continues at offset {offset}")
     return moves or (["the new topic is followed"] if is_new else [])
