@@ -109,6 +109,17 @@ def test_an_audit_log_is_no_change_event() -> None:
     assert rows_of(entry)[0]["x"] == 7
 
 
+@pytest.mark.parametrize("dates", [None, "day-first", "year-first", "serial"])
+def test_an_order_of_dates_does_not_explain_debeziums_numbers(dates) -> None:
+    """The source may have that option for its files."""
+    for number, zone in ((20_270, "UTC"), (1_751_371_200_000, "Europe/Berlin")):
+        (row,) = rows_of(change("c", None, {"x": number}), datetime, times=zone, dates=dates)
+        assert "schemas.enable" in row[PROBLEM]
+    if dates != "serial":
+        (row,) = rows_of({"x": 20_270}, datetime, times="UTC", dates=dates)
+        assert "schemas.enable" in row[PROBLEM]
+
+
 def test_a_truncate_is_a_misfit() -> None:
     """It cannot be applied, and must not go unnoticed."""
     (row,) = rows_of(change("t", None, None))

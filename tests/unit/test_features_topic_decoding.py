@@ -119,6 +119,8 @@ def test_keys_are_decoded_or_refused(registry: SchemaRegistry, client: Any) -> N
     ):
         data = serialized(AvroSerializer(client, json.dumps(schema)), key).value
         assert convert([message({}, data)])[0][0]["kafka.key"] == text
+    envelope = b'{"schema":{"type":"struct"},"payload":{"id":1}}'
+    assert convert([message({}, envelope)])[0][0]["kafka.key"] == "1"
     assert convert([message({}, b"")])[0][0]["kafka.key"] is None
     for data in (b"\xc8", (200).to_bytes(8, "big")):
         assert "neither UTF-8" in convert([message({}, data)])[0][0][PROBLEM]

@@ -79,8 +79,9 @@ class ColumnReader:
             return self._convert(dtype, kind, values)
         if not self._replacements.keys().isdisjoint(values):
             values = [self._replacements.get(text, text) for text in values]
-        if self._hides_decimals and dtype in ("float", "int") and not self._column.decimal:
-            values = list(map(_unless_base64, values))
+        if dtype in ("float", "int"):
+            is_likely = self._hides_decimals and not self._column.decimal
+            values = [_unless_base64(v) if is_likely or str(v)[-1:] == "=" else v for v in values]
         return by_group(list(map(type, values)), values, partial(self._convert, dtype))
 
     def _convert(self, dtype: DType, kind: type, values: list[Any]) -> list[Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from uuid import UUID
 
@@ -11,6 +12,7 @@ from tondo.features.errors import Unavailable
 from tondo.features.stream.topics.decoding import Decode, Headers
 from tondo.features.stream.topics.logical import Refused
 
+_HAS_SCHEMA = re.compile(rb'[\0\1]|\{\s*"schema"\s*:.*"payload"', re.DOTALL)
 _BINARY = Refused(
     "the key is neither UTF-8 text nor written with a known schema",
     "Check stream.registry_url, or read a field of the value instead.",
@@ -21,7 +23,7 @@ def key_text(decode: Decode, key: bytes, headers: Headers) -> str | Refused | No
     """Text as it is; with a schema, its single value or else JSON. Raises Unavailable."""
     if not key:
         return None
-    if key[0] > 1 and "__key_schema_id" not in dict(headers):
+    if not (_HAS_SCHEMA.match(key) or "__key_schema_id" in dict(headers)):
         with suppress(UnicodeDecodeError):
             return key.decode()
         return _BINARY

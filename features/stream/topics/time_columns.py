@@ -35,6 +35,11 @@ _YEAR_9999 = [(253_370_764_800 * factor, 253_402_387_200 * factor) for factor in
 _FOREVER = Refused("the number may be a time in 1978 or in 9999", "Name its unit with times=.")
 _EARLY_1970 = range(-_LATEST * 1_000, _LATEST * 1_000)
 """Where day numbers end up, and ordinary times whose unit is taken for a smaller one."""
+_MOST_DAYS = 100_000
+_DAYS_HINT = (
+    "If it comes from Kafka Connect, set value.converter.schemas.enable=true. Otherwise send "
+    "ISO 8601, or name its unit with times=."
+)
 _OUT_OF_RANGE = Refused("the time is not in the years 1 to 9999", "Use null or 9999-12-31.")
 
 
@@ -85,16 +90,27 @@ class TimeColumn:
         return cast_values(self._column, values, "time") if kind is str else self._guess(values)
 
     def _numbers(self, numbers: list[Any]) -> list[Any]:
-        if self._table is None or not (hint := self._table.settings):
-            return self._guess(numbers)
-        if self._zone != "UTC" and not self._column.format.dates:
-            return [Refused(f"{n} may be a local time or UTC", hint) for n in numbers]
-        return [
-            Refused(f"{number} may be days, milliseconds or microseconds", hint)
-            if type(time) is Refused or (time is not None and time in _EARLY_1970)
-            else time
-            for number, time in zip(numbers, self._guess(numbers), strict=True)
-        ]
+        pairs = zip(numbers, self._guess(numbers), strict=True)
+        if self._table is not None and (hint := self._table.settings):
+            return [self._of_database(number, time, hint) for number, time in pairs]
+        return [self._of_small(n, time) if abs(n) < _MOST_DAYS else time for n, time in pairs]
+
+    def _of_database(self, number: float, time: Any, hint: str) -> Any:
+        """The guess for a number whose type a converter has dropped, unless it is doubtful."""
+        is_stamp = self._column.format.dates in ORDERS and len(str(number)) in (8, 14)
+        if self._zone != "UTC" and not is_stamp:
+            return Refused(f"{number} may be a local time or UTC", hint)
+        is_early = type(time) is int and time in _EARLY_1970
+        if type(time) is Refused or is_early or abs(number) <= _LAST_SERIAL:
+            return Refused(f"{number} may be days, milliseconds or microseconds", hint)
+        return time
+
+    def _of_small(self, number: float, time: Any) -> Any:
+        """The guess for a number that may be a date of Kafka Connect: days since 1970."""
+        format = self._column.format
+        if type(time) is not Refused and (format.unit or format.dates not in ORDERS):
+            return time
+        return Refused(f"{number} may be days since 1970", _DAYS_HINT)
 
     def _guess(self, numbers: list[Any]) -> list[Any]:
         column, arrow = self._column, pa.int64() if type(numbers[0]) is int else pa.float64()
