@@ -46,8 +46,13 @@ class StreamWorkers:
 
     def refresh(self, sources: Iterable[Source]) -> None:
         """Tells the workers of topics whose source has changed to reload it."""
-        current = {n: to_data(s) for s in sources if s.topic for n in stream_actors(s)}
-        for name in current.keys() | self._sources.keys():
+        current = {
+            name: to_data(source) if source.topic else None
+            for source in sources
+            if source.stream
+            for name in stream_actors(source)
+        }
+        for name in current:
             if current.get(name) != self._sources.get(name):
                 with suppress(ValueError):  # one that starts later reads the current source
                     ray.get_actor(name, namespace=NAMESPACE).refresh.remote()

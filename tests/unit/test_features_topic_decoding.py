@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from datetime import datetime
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -114,6 +115,9 @@ def test_keys_are_decoded_or_refused(registry: SchemaRegistry, client: Any) -> N
     convert = conversion({"kafka.time": datetime, "kafka.key": str}, registry.url)
     for schema, key, text in (
         ("string", "ü", "ü"),
+        (avro_record("Data", id="bytes"), {"id": b"abc"}, "YWJj"),
+        ({"type": "bytes", "logicalType": "decimal", "precision": 3}, Decimal(100), "100"),
+        ({"type": "string", "logicalType": "uuid"}, "none", "none"),
         (avro_record("One", id="long"), {"id": 200}, "200"),
         (avro_record("Two", a="int", b="int"), {"a": 1, "b": 2}, '{"a":1,"b":2}'),
     ):

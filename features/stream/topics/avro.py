@@ -16,6 +16,7 @@ from tondo.features.stream.topics.logical import Decoded, Encoding, Parse, scale
 
 _LABELS: Mapping[str, type] = {
     "date": logical.Days,
+    "uuid": logical.UuidText,
     "timestamp-millis": logical.Millis,
     "timestamp-micros": logical.Micros,
     "timestamp-nanos": logical.Nanos,
@@ -38,7 +39,7 @@ def _from_bytes(data: bytes, schema: Any, _: Any) -> Any:
     if schema[_LABELLED] == "uuid":
         return UUID(bytes=data) if len(data) == 16 else data
     if schema[_LABELLED] == "decimal":
-        return scaled_decimal(data, schema.get("scale", 0))
+        return scaled_decimal(data, int(schema.get("scale", 0)))
     stream = BytesIO(data)
     parts: list[Any] = [schemaless_reader(stream, kind, None) for kind in ("bytes", "int")]
     return scaled_decimal(*parts)

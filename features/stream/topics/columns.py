@@ -39,6 +39,7 @@ _PLACEHOLDER_TEXTS = (
 """Debezium's stand-in for an unchanged large value, as text, bytes, hstore and UUID."""
 _UNAVAILABLE = Refused("Debezium sent a placeholder for an unchanged large value", FULL_IDENTITY)
 _BASE64 = re.compile(r"(?!Infinity$)(?:[A-Za-z0-9+/]{4})*[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]{2}")
+_UUID = re.compile(r"(?:urn:uuid:|\{)?(?:[0-9a-fA-F]-?){32}\}?")
 _DECIMAL_HINT = (
     "Set value.converter.schemas.enable=true or decimal.handling.mode=double. If numbers are sent "
     'as text, add decimal="." to the source.'
@@ -212,4 +213,5 @@ _FOR_ANY_TYPE: Mapping[type, Callable[[Any], Any]] = {
     logical.Composite: lambda record: record.value,
     logical.Long: int,
     logical.SecondsText: str,
+    logical.UuidText: lambda text: UUID(text) if _UUID.fullmatch(text) else str(text),
 }

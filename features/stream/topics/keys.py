@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from uuid import UUID
+from typing import Any
 
 import orjson
 
 from tondo.features.errors import Unavailable
+from tondo.features.reading.format import Format
+from tondo.features.stream.topics.columns import ColumnReader
 from tondo.features.stream.topics.decoding import Decode, Headers
-from tondo.features.stream.topics.logical import Refused
+from tondo.features.stream.topics.logical import Long, Refused
 
 _HAS_SCHEMA = re.compile(rb'[\0\1]|\{\s*"schema"\s*:.*"payload"', re.DOTALL)
+_AS_TEXT = ColumnReader("key", "str", Format(), None)
 _BINARY = Refused(
     "the key is neither UTF-8 text nor written with a known schema",
     "Check stream.registry_url, or read a field of the value instead.",
@@ -33,8 +36,14 @@ def key_text(decode: Decode, key: bytes, headers: Headers) -> str | Refused | No
         raise
     except Exception:  # keys may have any format
         return _BINARY
-    if isinstance(value, dict) and len(value) == 1:
-        (value,) = value.values()
-    if isinstance(value, str | UUID):
-        return str(value)
-    return None if value is None else orjson.dumps(value, default=str).decode()
+    fields = value if type(value) is dict else {"": value}
+    parts = {name: _part(part) for name, part in fields.items()}
+    if refusals := [part for part in parts.values() if type(part) is Refused]:
+        return Refused(refusals[0].what, "Read a field of the value instead.")
+    whole = parts.popitem()[1] if len(parts) == 1 else parts
+    return whole if whole is None or isinstance(whole, str) else orjson.dumps(whole).decode()
+
+
+def _part(value: Any) -> Any:
+    """A number as it is, and anything else as in a column of text."""
+    return value if type(value) in (int, Long, float, bool) else _AS_TEXT([{"key": value}])[0]

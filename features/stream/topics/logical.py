@@ -101,6 +101,12 @@ class LocalText(str):
     __slots__ = ()
 
 
+class UuidText(str):
+    """Text that should be a UUID."""
+
+    __slots__ = ()
+
+
 class SecondsText(str):
     """Protobuf's duration, as in its JSON: 1.5s."""
 

@@ -104,7 +104,7 @@ def _single(field: Any, readers: dict[str, Read]) -> Read:
         return _message(field.message_type, readers)
     if field.enum_type:
         names = {value.number: value.name for value in reversed(field.enum_type.values)}
-        return lambda number: names.get(number, number)
+        return lambda number: names.get(number) or Long(number)
     if field.cpp_type in (field.CPPTYPE_INT64, field.CPPTYPE_UINT64):
         return Long
     if field.cpp_type == field.CPPTYPE_FLOAT:
