@@ -100,7 +100,8 @@ def times_of_numbers(column: Column, numbers: pa.Array) -> pa.Array:
         number = numbers[bad].as_py()
         raise column.unclear(bad, f"{number} is not time, or its unit is unclear", _UNIT_HINT)
     factor = 10**6 // UNITS[unit]
-    is_long = pc.greater(pc.abs(numbers), _MOST_MICROS // (factor or 1))
+    limit = float(_MOST_MICROS // (factor or 1))
+    is_long = pc.greater(pc.abs(numbers.cast(pa.float64(), safe=False)), limit)
     if (bad := pc.index(is_long, True).as_py()) >= 0:
         hint = "Name another unit with --times."
         raise column.bad_value(bad, numbers[bad].as_py(), f"is not time in {unit}", hint)

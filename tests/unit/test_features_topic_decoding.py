@@ -113,10 +113,11 @@ def test_avro_times_can_be_numbers_or_text(registry: SchemaRegistry, client: Any
 def test_keys_are_decoded_or_refused(registry: SchemaRegistry, client: Any) -> None:
     """Two keys never become the same text."""
     convert = conversion({"kafka.time": datetime, "kafka.key": str}, registry.url)
+    decimal = {"type": "bytes", "logicalType": "decimal", "precision": 3}
     for schema, key, text in (
         ("string", "ü", "ü"),
         (avro_record("Data", id="bytes"), {"id": b"abc"}, "YWJj"),
-        ({"type": "bytes", "logicalType": "decimal", "precision": 3}, Decimal(100), "100"),
+        (avro_record("Number", id=decimal), {"id": Decimal(100)}, "100"),
         ({"type": "string", "logicalType": "uuid"}, "none", "none"),
         (avro_record("One", id="long"), {"id": 200}, "200"),
         (avro_record("Two", a="int", b="int"), {"a": 1, "b": 2}, '{"a":1,"b":2}'),
@@ -160,6 +161,16 @@ def test_a_declared_unit_holds_however_the_number_is_written(number) -> None:
     field = {"field": "at", "name": "org.apache.kafka.connect.data.Timestamp"}
     value = {"schema": {"type": "struct", "fields": [field]}, "payload": {"at": number}}
     assert conversion({"at": datetime})([message(value)]) == [[{"at": 240 * HOUR}]]
+
+
+@pytest.mark.parametrize(("unit", "factor"), [("s", 1), ("ms", 1e3), ("us", 1e6), ("ns", 1e9)])
+def test_times_may_be_floats_in_any_unit(unit, factor) -> None:
+    """Python's producers send time.time() * 1000."""
+    for times in (None, unit):
+        rows = conversion({"at": datetime}, times=times)(
+            [message({"at": 1719835200.0625 * factor})]
+        )
+        assert rows == [[{"at": 1_719_835_200_062_500}]]
 
 
 def test_avro_types_in_bytes(registry: SchemaRegistry, client: Any) -> None:

@@ -56,6 +56,7 @@ class Accounting:
         """The rows of messages up to the first that stops the stream. Advances ``progress``."""
         batch, counts, last = Batch(), progress.counts, dict[int, Message]()
         converted = self.convert(messages, is_history=not progress.has_history)
+        events: list[Row] = []
         stored = {(p, at) for p, cursor in progress.cursors.items() for at in cursor.set_aside}
         for message, rows in zip(messages, converted, strict=True):
             partition, offset = message.partition, message.offset
@@ -76,6 +77,8 @@ class Accounting:
                     batch.stop = stop
                     break
                 counts.messages += 1
+                if rows and PROBLEM not in rows[0]:
+                    events.append(rows[-1])
                 batch.rows += rows
                 batch.times += [message.time] * len(rows)
             cursor.next, last[partition] = offset + 1, message
@@ -83,7 +86,7 @@ class Accounting:
             cursor = progress.cursors[partition]
             cursor.last = signature(message)
             cursor.set_aside = [offset for offset in cursor.set_aside if offset >= cursor.next]
-        count_missing(self._source, [row for row in batch.rows if PROBLEM not in row], progress)
+        count_missing(self._source, events, progress)
         return batch
 
     def _count(self, message: Message, rows: list[Row], cursor: Cursor, progress: Progress) -> None:

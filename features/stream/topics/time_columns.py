@@ -37,8 +37,8 @@ _EARLY_1970 = range(-_LATEST * 1_000, _LATEST * 1_000)
 """Where day numbers end up, and ordinary times whose unit is taken for a smaller one."""
 _MOST_DAYS = 100_000
 _DAYS_HINT = (
-    "If it comes from Kafka Connect, set value.converter.schemas.enable=true. Otherwise send "
-    "ISO 8601, or name its unit with times=."
+    "If it is a date of Kafka Connect, set value.converter.schemas.enable=true. Otherwise "
+    "send ISO 8601, or name its unit with times=."
 )
 _OUT_OF_RANGE = Refused("the time is not in the years 1 to 9999", "Use null or 9999-12-31.")
 
