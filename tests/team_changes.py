@@ -80,6 +80,21 @@ def _data(target: Target) -> list[Change]:
             lambda remote: remote.ingest(source, rows),
             f"features ingest {source} {rows}",
         ),
+        # The source follows no topic, so these get past the permissions and then fail.
+        Change(
+            data.replay_topic,
+            {"source": source},
+            lambda remote: remote.replay(source),
+            f"features replay {source}",
+            FAILED,
+        ),
+        Change(
+            data.resume_topic,
+            {"source": source},
+            lambda remote: remote.resume(source),
+            f"features resume {source}",
+            FAILED,
+        ),
         Change(
             data.materialize,
             {"view": view, "request": {}},

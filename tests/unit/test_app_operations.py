@@ -21,6 +21,8 @@ from tondo.serving.errors import Forbidden
 
 OPERATIONS = {f"{t.operation.method} {t.operation.path}": t.operation for t in TOOLS.values()}
 CALLS: dict[str, tuple[Any, ...]] = {
+    "replay": ("s",),
+    "resume": ("s",),
     "adapt": ("e",),
     "add_prompt": ("p", {"messages": []}),
     "aliases": ("f",),
