@@ -176,11 +176,11 @@ def test_features_equal_sql_when_feed_and_broker_are_killed(shop: Shop, tmp_path
     assert [row[PROBLEM] for row in rows if PROBLEM in row] == []
     remaining = list[list[Any]]()
     for row in rows:
-        (remaining.remove if row["was"] else remaining.append)([row[name] for name in COLUMNS])
+        (remaining.remove if row["was"] else remaining.append)([*map(row.get, COLUMNS)])
     assert sorted(remaining) == [
         [micros(v) if isinstance(v, datetime) else v for v in row] for row in database.execute(ROWS)
     ]
-    events = [{name: row[name] for name in SOURCE.given_columns} for row in rows]
+    events = [{name: row.get(name) for name in SOURCE.given_columns} for row in rows]
     for customer, *expected in database.execute(FEATURES):
         features = VIEW.test(events, at=datetime.now(UTC), key=customer)
         assert [features[name] for name in VIEW.features] == pytest.approx(expected, rel=1e-12)
