@@ -1,4 +1,4 @@
-"""What a dead letter keeps of its Kafka message, in the log and in the lake."""
+"""The columns that store the original Kafka message in a dead letter."""
 
 from __future__ import annotations
 

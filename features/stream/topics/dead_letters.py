@@ -29,7 +29,7 @@ class DeadLetters:
         self._topic = topic_place(source.name, str(source.topic)).topic
 
     def describe(self, message: Message, number: int) -> dict[str, Any]:
-        """What a dead letter in the log keeps of its message."""
+        """The message's position and raw bytes, encoded for the log."""
         headers = [(n, v if v is None else v.decode("latin-1")) for n, v in message.headers]
         return {
             columns.TOPIC: self._topic,

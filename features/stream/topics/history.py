@@ -124,7 +124,7 @@ def progress_in(lake: Lake, source: Source, mark: str) -> Progress:
     """What a mark says; nothing if there is none."""
     if source.table not in lake.tables():
         return Progress()
-    found = lake.describe(source.table).summary.get(mark)
-    if found is None:
+    stored = lake.describe(source.table).summary.get(mark)
+    if stored is None:
         return Progress()
-    return Progress.from_data(orjson.loads(found))
+    return Progress.from_data(orjson.loads(stored))

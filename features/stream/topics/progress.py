@@ -72,7 +72,7 @@ class Progress:
     """Whether the messages from before the first connection are in the lake."""
     counts: Counts = field(default_factory=Counts)
     notices: dict[str, str] = field(default_factory=dict)
-    """What may have made features wrong, by kind, until somebody acknowledges it."""
+    """Unacknowledged warnings about lost or repeated messages, by kind."""
     replayed: str = ""
     """A packed bitmap of the numbers of replayed dead letters."""
     replay_from: int | None = None
