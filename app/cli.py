@@ -14,11 +14,11 @@ from typing import Annotated, Any
 import typer
 
 from tondo import __version__
+from tondo.app.alerts import commands as alerts
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.platform import entry_point
 from tondo.app.surface import (
     agents,
-    alerts,
     audit,
     backup,
     bench,

@@ -5,10 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.control_bench import FAMILY, ControlBench
-from tondo.app.control.alert_book import AlertBook, Noted
+from tondo.app.alerts.service.alerting import Alerting
+from tondo.app.alerts.service.book import AlertBook, Noted
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
-from tondo.app.lifecycle.alerting import Alerting
 from tondo.features.durations import DAY
 
 

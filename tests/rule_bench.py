@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.control_bench import FAMILY, ControlBench
-from tondo.app.control.alert_book import AlertBook
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
 from tondo.app.models.request import RunRequest

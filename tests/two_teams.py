@@ -11,8 +11,8 @@ from typing import Any
 
 import yaml
 
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.cli import run
-from tondo.app.control.alert_book import AlertBook
 from tondo.app.control.documents import document_of
 from tondo.app.control.runs import RUNNING, record, run_status
 from tondo.app.gateway.assembly import open_prompts

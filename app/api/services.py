@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import math
 
-from tondo.app.control.alerts import failure_of
+from tondo.app.alerts.policy.findings import failure_of
+from tondo.app.alerts.service.service_health import running_services
 from tondo.app.errors import DamagedData, Unavailable
-from tondo.app.lifecycle.service_health import running_services
 from tondo.app.platform.change_record import PLATFORM, failure_on_record, on_record
 from tondo.app.platform.cluster import Cluster, connected
 from tondo.app.platform.compose import Platform

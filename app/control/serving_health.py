@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from tondo.app.control.outages import FRONT_DOOR, ONLINE_STORE, PREDICTORS
+from tondo.app.alerts.policy.outages import FRONT_DOOR, ONLINE_STORE, PREDICTORS
 from tondo.app.control.progress import STEADY, progress_of
 from tondo.app.control.resources import Status
 from tondo.app.control.service_levels import Counts

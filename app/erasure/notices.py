@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import zlib
 
-from tondo.app.control.alert_book import AlertBook
-from tondo.app.control.alerts import Alert
+from tondo.app.alerts.policy.findings import Alert
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.erasure.scope import Scope
 from tondo.app.platform.client import control, whoami
 

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple, Protocol
 
-from tondo.app.control.alerts import Alert
+from tondo.app.alerts.policy.findings import Alert
+from tondo.app.alerts.policy.outages import MAINTENANCE, SNAPSHOTS
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.outages import MAINTENANCE, SNAPSHOTS
 from tondo.app.control.progress import IN_STAGE
 from tondo.app.control.retries import backoff
 from tondo.app.control.specs import ExperimentSpec

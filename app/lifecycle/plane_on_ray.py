@@ -19,6 +19,8 @@ from tondo.actors.control.loop import NAME as CONTROL
 from tondo.actors.online.event_writer import start_event_writer
 from tondo.actors.online.feature_cache import start_feature_cache
 from tondo.actors.online.prediction_writer import start_prediction_writer
+from tondo.app.alerts.service.alerting import Alerting
+from tondo.app.alerts.service.outages import Outages
 from tondo.app.backup.standby import Standby, at_home, is_kept
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.dedicated_replicas import Stage, Work
@@ -27,12 +29,10 @@ from tondo.app.control.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlP
 from tondo.app.control.progress import Replica, Slot
 from tondo.app.control.service_levels import WINDOW, is_spent
 from tondo.app.errors import Unavailable
-from tondo.app.lifecycle.alerting import Alerting
 from tondo.app.lifecycle.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.lifecycle.chores import Adaptations, Chores, Monitors, Rollouts, end_lost_runs
 from tondo.app.lifecycle.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
 from tondo.app.lifecycle.head import haproxy_binary
-from tondo.app.lifecycle.outages import Outages
 from tondo.app.lifecycle.replica import build_replica
 from tondo.app.lifecycle.schedules import Schedules
 from tondo.app.lifecycle.training_retries import TrainingRetries

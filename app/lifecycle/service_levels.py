@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, cached_property, partial
 from typing import Any, NamedTuple
 
-from tondo.app.control.alert_book import AlertBook
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.chains import chains_in
 from tondo.app.control.downtime import Downtime

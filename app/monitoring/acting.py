@@ -10,7 +10,7 @@ from typing import Any
 
 import orjson
 
-from tondo.app.control.alerts import failure_of
+from tondo.app.alerts.policy.findings import failure_of
 from tondo.app.control.documents import status_data
 from tondo.app.control.resources import Condition, Status
 from tondo.app.control.retraining import Decision, Hold, Retrain

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from tondo.app.control.alert_book import AlertBook
-from tondo.app.control.alerts import Alert
+from tondo.app.alerts.policy.findings import Alert
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.production import was_champion
 from tondo.app.control.replacement import replacement_warning

@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
+from tondo.app.alerts.service.book import AlertBook, Noted
 from tondo.app.control import progress
-from tondo.app.control.alert_book import AlertBook, Noted
 from tondo.app.control.catalog import PHASE, Catalog, Event
 from tondo.app.control.specs import CHAMPION
 from tondo.app.control.version_facts import CHOICES

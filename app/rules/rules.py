@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from tondo.app.control.alert_book import AlertBook
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.conditions import evaluate
 from tondo.app.control.resources import Condition, Status, Stored

@@ -11,20 +11,20 @@ import pytest
 
 from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
-from tondo.app.control.alerts import Unknown, budget_alerts
+from tondo.app.alerts.policy.findings import Unknown, budget_alerts
+from tondo.app.alerts.policy.outages import CHECKS, Stopped
+from tondo.app.alerts.service import alerting
+from tondo.app.alerts.service.alerting import list_alerts
+from tondo.app.alerts.service.data_alerts import skew_alerts
+from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.level_ledger import LevelLedger
-from tondo.app.control.outages import CHECKS, Stopped
 from tondo.app.control.progress import Candidate, Verdict
 from tondo.app.control.resources import Condition, Status, make
 from tondo.app.control.runs import record, run_status
 from tondo.app.control.service_levels import Counts
 from tondo.app.errors import DamagedData, Unavailable
-from tondo.app.lifecycle import alerting
-from tondo.app.lifecycle.alerting import list_alerts
 from tondo.app.lifecycle.chores import Chores, Monitors
-from tondo.app.lifecycle.data_alerts import skew_alerts
-from tondo.app.lifecycle.unchecked import outage_rows, unchecked_rows
 from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models import validation
 from tondo.app.monitoring import acting

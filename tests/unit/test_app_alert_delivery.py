@@ -18,10 +18,10 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.installation import assert_eventually
 from tests.loopback import answering, mail_server
-from tondo.app.control.alert_book import AlertBook, Silence
-from tondo.app.control.alerts import Alert
+from tondo.app.alerts.policy.findings import Alert
+from tondo.app.alerts.service.book import AlertBook, Silence
+from tondo.app.alerts.service.delivery import Delivery, delivery_states, send_test
 from tondo.app.errors import SettingsError, Unavailable
-from tondo.app.lifecycle.alert_delivery import Delivery, delivery_states, send_test
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.features.durations import HOUR, MINUTE, SECOND

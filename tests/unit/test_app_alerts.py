@@ -13,14 +13,14 @@ import pytest
 
 from tests.control_bench import FAMILY, ControlBench
 from tests.loopback import answering, mail_server
-from tondo.app.control.alert_book import AlertBook, Silence
-from tondo.app.control.alerts import Alert
+from tondo.app.alerts.policy.findings import Alert
+from tondo.app.alerts.service.alerting import Alerting, list_alerts
+from tondo.app.alerts.service.book import AlertBook, Silence
+from tondo.app.alerts.service.channels import SIGNATURE
+from tondo.app.alerts.service.receivers import problem_of, receivers_of
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import Status, make
 from tondo.app.errors import SettingsError
-from tondo.app.lifecycle.alert_channels import SIGNATURE
-from tondo.app.lifecycle.alert_receivers import problem_of, receivers_of
-from tondo.app.lifecycle.alerting import Alerting, list_alerts
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.features.durations import HOUR, MINUTE, SECOND

@@ -10,11 +10,11 @@ import numpy as np
 import pytest
 
 from tests.control_bench import FAMILY, ControlBench
+from tondo.app.alerts.policy.outages import Stopped
+from tondo.app.alerts.service import alerting, channels
 from tondo.app.control.catalog import Put
 from tondo.app.control.level_ledger import LevelLedger
-from tondo.app.control.outages import Stopped
 from tondo.app.control.resources import Status, make
-from tondo.app.lifecycle import alert_channels, alerting
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.features.durations import DAY, MINUTE
@@ -101,7 +101,7 @@ def test_each_fault_of_a_day_is_told_and_resolved(
 ) -> None:
     """Nothing else is, although some requests always fail and some are late."""
     day = Day(tmp_path, seed)
-    monkeypatch.setattr(alert_channels, "to_webhook", day.hear)
+    monkeypatch.setattr(channels, "to_webhook", day.hear)
     day.pass_by()
     for kind, (first, length) in FAULTS.items():
         begun, *others, ended = [(at, over) for at, each, over in day.heard if each == kind]

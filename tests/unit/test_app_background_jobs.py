@@ -13,7 +13,7 @@ from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
 from tests.unit.test_app_alert_hints import assert_runs, commands_in
 from tondo.app import cli
-from tondo.app.control.alerts import failure_of
+from tondo.app.alerts.policy.findings import failure_of
 from tondo.app.control.resources import Status
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.lifecycle.background_jobs import BackgroundJobs, check_for_stuck_jobs, job_alerts

@@ -26,9 +26,9 @@ from tests.erasure_teams import (
 )
 from tests.erasure_world import KEY, NOON, held
 from tondo.app.access.roles import Identity, Role
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.api import observations
 from tondo.app.api.observations import erasures
-from tondo.app.control.alert_book import AlertBook
 from tondo.app.control.resources import make
 from tondo.app.erasure.job import erase, subject_of
 from tondo.app.errors import Conflict

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.conftest import Tondo
 from tests.erasure_teams import apply, ingest, source, view
 from tests.erasure_world import KEY, NOON, held
-from tondo.app.control.alerts import Alert, failure_of
+from tondo.app.alerts.policy.findings import Alert, failure_of
 from tondo.app.control.row_values import without_any_values, without_row_values
 from tondo.app.control.runs import FAILED, run_status
 from tondo.app.platform.change_record import recorded_changes

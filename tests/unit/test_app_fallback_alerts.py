@@ -11,7 +11,7 @@ import pytest
 from tests.alert_bench import AlertBench
 from tests.installation import wait_until
 from tests.unit.test_serving_fallback import PATH, broken, serve
-from tondo.app.lifecycle import alerting, fallback_alerts
+from tondo.app.alerts.service import alerting, fallback_alerts
 from tondo.features.durations import MINUTE
 
 ROUND = 6 * MINUTE

@@ -11,13 +11,19 @@ import pytest
 
 from tests.loopback import answering
 from tests.ports import free_port
-from tondo.app.control.alert_book import AlertBook
-from tondo.app.control.alerts import NOT_YET, Alert, Unknown
+from tondo.app.alerts.policy.findings import NOT_YET, Alert, Unknown
+from tondo.app.alerts.policy.outages import (
+    KINDS,
+    Stopped,
+    part_findings,
+    stream_findings,
+    streams_in,
+)
+from tondo.app.alerts.service import outages as module
+from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.outages import Outages
 from tondo.app.control.catalog import Put
-from tondo.app.control.outages import KINDS, Stopped, part_findings, stream_findings, streams_in
 from tondo.app.control.resources import of_definition
-from tondo.app.lifecycle import outages as module
-from tondo.app.lifecycle.outages import Outages
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE
 from tondo.app.platform.settings import load_settings

@@ -10,13 +10,13 @@ import pytest
 
 from tests.control_bench import FAMILY
 from tests.rule_bench import Ruled
+from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.control.catalog import Put
 from tondo.app.control.documents import status_data
 from tondo.app.control.resources import Status, make
 from tondo.app.control.runs import run_status
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
-from tondo.app.lifecycle.alerting import list_alerts
 from tondo.app.models.request import RunRequest
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE
 from tondo.training.gallery import Lineage, ModelVersion

@@ -13,13 +13,13 @@ import pytest
 from tests.control_bench import FAMILY
 from tests.deadly import Deadly, Killed
 from tests.rule_bench import Ruled
-from tondo.app.control.alert_book import AlertBook
-from tondo.app.control.alerts import Alert
+from tondo.app.alerts.policy.findings import Alert
+from tondo.app.alerts.service.alerting import list_alerts
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.control.catalog import Put
 from tondo.app.control.dependents import dependents_of
 from tondo.app.control.resources import Resource, make, read_yaml
 from tondo.app.control.runs import run_status
-from tondo.app.lifecycle.alerting import list_alerts
 from tondo.app.models.request import RunRequest
 from tondo.app.projects.references import unknown_references
 from tondo.features.durations import DAY, HOUR, MINUTE

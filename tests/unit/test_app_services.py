@@ -5,10 +5,10 @@ from __future__ import annotations
 import sys
 from dataclasses import replace
 
+from tondo.app.alerts.policy.findings import Unknown
+from tondo.app.alerts.policy.outages import Stopped, part_findings
+from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.api.services import _resume, resume_services
-from tondo.app.control.alerts import Unknown
-from tondo.app.control.outages import Stopped, part_findings
-from tondo.app.lifecycle.service_health import ServiceCheck
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import open_platform
 from tondo.app.platform.services import GATEWAY, MLFLOW, set_started, started_services

@@ -10,7 +10,7 @@ import pytest
 from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
 from tondo.app.access.roles import Identity, Role
-from tondo.app.control.alerts import Alert
+from tondo.app.alerts.policy.findings import Alert
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.deployment import outage_of
 from tondo.app.control.progress import Candidate, Progress, Slot, Verdict

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.conftest import Tondo
-from tondo.app.lifecycle.expected_data import expectation_alerts
+from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.platform.compose import open_platform
 from tondo.features import (
     DefinitionError,

@@ -8,9 +8,9 @@ from typing import Any
 
 import numpy as np
 
+from tondo.app.alerts.service.book import AlertBook
 from tondo.app.api.console.charts import levels, over_time
 from tondo.app.api.recent_metrics import Line
-from tondo.app.control.alert_book import AlertBook
 from tondo.app.control.catalog import PHASE
 from tondo.app.control.input_ledger import InputLedger, Seen
 from tondo.app.control.level_ledger import LevelLedger

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tondo.app.control.alerts import Alert, Finding, failure_of
+from tondo.app.alerts.policy.findings import Alert, Finding, failure_of
 from tondo.app.platform.compose import Platform
 from tondo.features.durations import DAY, duration
 from tondo.features.expecting import Expect

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import get_args
 
-from tondo.app.control.alerts import PAUSES, Alert, Finding, OutageKind, Unknown
+from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, OutageKind, Unknown
 from tondo.app.control.resources import Resource
 
 ONLINE_STORE, PREDICTORS = "Platform/online-store", "Platform/predictors"

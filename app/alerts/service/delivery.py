@@ -8,11 +8,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from threading import Thread
 from typing import Any
 
-from tondo.app.control.alert_book import AlertBook, Noted, Silence
-from tondo.app.control.outbox import Message, Outbox
-from tondo.app.errors import Conflict, Unavailable
-from tondo.app.lifecycle.alert_channels import PartlyDelivered, Rejected
-from tondo.app.lifecycle.alert_receivers import (
+from tondo.app.alerts.service.book import AlertBook, Noted, Silence
+from tondo.app.alerts.service.channels import PartlyDelivered, Rejected
+from tondo.app.alerts.service.outbox import Message, Outbox
+from tondo.app.alerts.service.receivers import (
     UNREADABLE,
     Receiver,
     describe_failure,
@@ -20,6 +19,7 @@ from tondo.app.lifecycle.alert_receivers import (
     read_receivers,
     receivers_of,
 )
+from tondo.app.errors import Conflict, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features.durations import DAY, MINUTE

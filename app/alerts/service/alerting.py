@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, cast
 
-from tondo.app.control.alert_book import AlertBook, Noted, Silence
-from tondo.app.control.alerts import (
+from tondo.app.alerts.policy.deployments import rollout_alerts, unserved_alerts
+from tondo.app.alerts.policy.findings import (
     PAUSES,
     Alert,
     Finding,
@@ -17,21 +17,27 @@ from tondo.app.control.alerts import (
     drift_alerts,
     failure_of,
 )
-from tondo.app.control.automation_alerts import materialization_alerts, training_alerts
+from tondo.app.alerts.policy.outages import (
+    PARTS,
+    Stopped,
+    part_findings,
+    stream_findings,
+    streams_in,
+)
+from tondo.app.alerts.service.automation_alerts import materialization_alerts, training_alerts
+from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
+from tondo.app.alerts.service.book import AlertBook, Noted, Silence
+from tondo.app.alerts.service.check_ledger import CheckLedger
+from tondo.app.alerts.service.data_alerts import skew_alerts, stale_alerts
+from tondo.app.alerts.service.delivery import Delivery, alert_data, delivery_states
+from tondo.app.alerts.service.expected_data import expectation_alerts
+from tondo.app.alerts.service.fallback_alerts import FallbackCheck
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.deployment_alerts import rollout_alerts, unserved_alerts
 from tondo.app.control.kinds import kind_of
 from tondo.app.control.level_ledger import LevelLedger
-from tondo.app.control.outages import PARTS, Stopped, part_findings, stream_findings, streams_in
 from tondo.app.control.runs import OPEN
 from tondo.app.control.service_levels import RECENT, WINDOW
-from tondo.app.lifecycle.alert_delivery import Delivery, alert_data, delivery_states
-from tondo.app.lifecycle.background_check import BackgroundCheck, Timing, refresh
 from tondo.app.lifecycle.background_jobs import job_alerts
-from tondo.app.lifecycle.check_ledger import CheckLedger
-from tondo.app.lifecycle.data_alerts import skew_alerts, stale_alerts
-from tondo.app.lifecycle.expected_data import expectation_alerts
-from tondo.app.lifecycle.fallback_alerts import FallbackCheck
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from tondo.app.control.alerts import PAUSES, Alert, Finding, Unknown
+from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, Unknown
 from tondo.app.control.policies import served_models
 from tondo.app.control.resources import Resource
 from tondo.app.platform.compose import Platform

@@ -8,11 +8,11 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
-from tondo.app.control.alerts import NOT_YET, Unknown
-from tondo.app.control.outages import Stopped, streams_in
+from tondo.app.alerts.policy.findings import NOT_YET, Unknown
+from tondo.app.alerts.policy.outages import Stopped, streams_in
+from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
+from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.control.plane import stream_actors
-from tondo.app.lifecycle.background_check import BackgroundCheck, Timing, refresh
-from tondo.app.lifecycle.service_health import ServiceCheck
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE
 from tondo.app.store.published_tables import PublishedTables

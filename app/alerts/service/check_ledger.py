@@ -8,8 +8,8 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.control.alerts import NOT_YET, Alert, Unknown
-from tondo.app.control.outages import CHECKS
+from tondo.app.alerts.policy.findings import NOT_YET, Alert, Unknown
+from tondo.app.alerts.policy.outages import CHECKS
 from tondo.app.platform.job_files import write_whole
 from tondo.features.durations import MINUTE
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 
-from tondo.app.control.alerts import Alert, Finding, Unknown, failure_of
+from tondo.app.alerts.policy.findings import Alert, Finding, Unknown, failure_of
 from tondo.app.control.policies import projects_in, served_models, services_of
 from tondo.app.control.specs import Slo
 from tondo.app.errors import DefinitionError, NotFound

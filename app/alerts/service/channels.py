@@ -19,7 +19,7 @@ from urllib.parse import SplitResult, unquote
 import orjson
 
 from tondo.app.access.private_urls import is_on_loopback
-from tondo.app.control.outbox import AlertData
+from tondo.app.alerts.service.outbox import AlertData
 
 SIGNATURE = "X-Tondo-Signature"
 _TIMEOUT_S = 10.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from tondo.app.control.alerts import Alert, AutomationKind, Finding, Unknown
+from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding, Unknown
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.resources import Stored
 from tondo.app.control.retraining import ACTED

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from tondo.app.control.alerts import Alert, Finding, Unknown
+from tondo.app.alerts.policy.findings import Alert, Finding, Unknown
 from tondo.app.control.deployment import OUTAGES
 from tondo.app.control.progress import (
     ROLLED_BACK,

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import get_args
 
-from tondo.app.control.alerts import Alert
+from tondo.app.alerts.policy.findings import Alert
 from tondo.app.control.small_database import transaction
 from tondo.app.control.version_facts import AlertKind
 from tondo.features.durations import DAY

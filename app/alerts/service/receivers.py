@@ -10,10 +10,10 @@ from hashlib import sha256
 from pathlib import Path
 from urllib.parse import SplitResult, urlsplit
 
-from tondo.app.control.outbox import AlertData
+from tondo.app.alerts.service import channels
+from tondo.app.alerts.service.channels import DeliveryError
+from tondo.app.alerts.service.outbox import AlertData
 from tondo.app.errors import SettingsError
-from tondo.app.lifecycle import alert_channels as channels
-from tondo.app.lifecycle.alert_channels import DeliveryError
 from tondo.app.platform.settings import AlertSettings
 
 UNREADABLE = "unreadable"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from tondo.app.control.alerts import Unknown
+from tondo.app.alerts.policy.findings import Unknown
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.services import SERVICES, Service, started_services
 from tondo.features.durations import MINUTE
