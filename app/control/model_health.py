@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.control.service_levels import FROZEN_TIERS
+from tondo.app.slo.policy.service_levels import FROZEN_TIERS
 from tondo.features.durations import DAY
 from tondo.training.gallery import ModelVersion
 

@@ -44,10 +44,10 @@ from tondo.app.control.reconcile import (
 from tondo.app.control.resources import DEFINITIONS, Stored
 from tondo.app.control.runs import is_open
 from tondo.app.control.service import ControlService
-from tondo.app.control.service_levels import FROZEN_TIERS
 from tondo.app.control.specs import DeploymentSpec, ProjectSpec
 from tondo.app.control.world import MemoryOwn, OwnReplicas, Validator, World
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
+from tondo.app.slo.policy.service_levels import FROZEN_TIERS
 from tondo.features.clock import Clock
 from tondo.features.durations import MILLISECOND
 from tondo.features.library import Library

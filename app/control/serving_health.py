@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple
 from tondo.app.alerts.policy.outages import FRONT_DOOR, ONLINE_STORE, PREDICTORS
 from tondo.app.control.progress import STEADY, progress_of
 from tondo.app.control.resources import Status
-from tondo.app.control.service_levels import Counts
+from tondo.app.slo.policy.service_levels import Counts
 from tondo.features.durations import MINUTE
 
 Data = Mapping[str, Any]

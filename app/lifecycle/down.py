@@ -102,10 +102,10 @@ def _ask_to_finish(
 
     A step that fails does not keep the others from running.
     """
-    from tondo.app.control.level_ledger import LevelLedger
-    from tondo.app.lifecycle.front_doors import has_reporting_doors, read_last_counts
     from tondo.app.lifecycle.plane_on_ray import add_replica_counts, finish
     from tondo.app.platform.jobs import open_user_jobs, stop_chores
+    from tondo.app.slo.service.front_doors import has_reporting_doors, read_last_counts
+    from tondo.app.slo.service.ledger import LevelLedger
     from tondo.serving.on_ray import end_other_services, stop_answering
 
     with contextlib.suppress(Exception):

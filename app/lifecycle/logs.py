@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.platform.cluster import Cluster, connect
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import written
 from tondo.features.durations import SECOND
 

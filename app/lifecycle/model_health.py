@@ -6,15 +6,15 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.model_health import Deployed, examine, examine_use, score
 from tondo.app.control.policies import deployed_models, projects_in
 from tondo.app.control.production import held
 from tondo.app.control.resources import Resource
-from tondo.app.control.service_levels import WINDOW, Counts, spent
 from tondo.app.models.gallery import find_version
 from tondo.app.monitoring.served_check import latest_check
 from tondo.app.platform.compose import Platform
+from tondo.app.slo.policy.service_levels import WINDOW, Counts, spent
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.offline.training_set import RECORD
 from tondo.training.gallery import ModelVersion
 

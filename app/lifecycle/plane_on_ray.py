@@ -24,14 +24,11 @@ from tondo.app.alerts.service.outages import Outages
 from tondo.app.backup.standby import Standby, at_home, is_kept
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.dedicated_replicas import Stage, Work
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
 from tondo.app.control.progress import Replica, Slot
-from tondo.app.control.service_levels import WINDOW, is_spent
 from tondo.app.errors import Unavailable
 from tondo.app.lifecycle.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.lifecycle.chores import Adaptations, Chores, Monitors, Rollouts, end_lost_runs
-from tondo.app.lifecycle.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
 from tondo.app.lifecycle.head import haproxy_binary
 from tondo.app.lifecycle.replica import build_replica
 from tondo.app.lifecycle.schedules import Schedules
@@ -52,6 +49,9 @@ from tondo.app.platform.other_nodes import Follower, Publisher, disown, keep, wi
 from tondo.app.platform.work import Desk
 from tondo.app.rules.happenings import Registry
 from tondo.app.rules.rules import make_rules
+from tondo.app.slo.policy.service_levels import WINDOW, is_spent
+from tondo.app.slo.service.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.store.online import prediction_writers
 from tondo.app.store.outage_snapshots import is_due
 from tondo.app.store.prediction_table import LakePredictions

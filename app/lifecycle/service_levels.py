@@ -12,17 +12,17 @@ from typing import Any, NamedTuple
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.chains import chains_in
-from tondo.app.control.downtime import Downtime
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.policies import projects_in, served_models, services_of
 from tondo.app.control.resources import Resource
-from tondo.app.control.service_levels import RECENT, WINDOW, Counts, Period
 from tondo.app.control.serving_health import UNSERVED, Health, HealthSignals, why_unserved
 from tondo.app.control.specs import ProjectSpec
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.monitoring.freshness import Freshness, freshness_of
 from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
+from tondo.app.slo.policy.downtime import Downtime
+from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import MINUTE, SECOND, duration
 from tondo.features.library import Library
 from tondo.features.offline.lake import Lake

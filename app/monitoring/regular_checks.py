@@ -9,14 +9,14 @@ from pathlib import Path
 import orjson
 
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.own_monitors import monitors_to_change
 from tondo.app.control.policies import served_models, services_of
 from tondo.app.control.retries import backoff
-from tondo.app.control.service_levels import WINDOW
 from tondo.app.monitoring.served_check import latest_check
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole
+from tondo.app.slo.policy.service_levels import WINDOW
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY, MINUTE
 
 _WHO = "platform"

@@ -76,6 +76,6 @@ def _left(row: Row) -> str:
 
 
 def _share(part: float | None) -> str | None:
-    from tondo.app.control.service_levels import percent
+    from tondo.app.slo.policy.service_levels import percent
 
     return None if part is None else percent(part)

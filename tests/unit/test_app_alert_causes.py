@@ -18,11 +18,9 @@ from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.progress import Candidate, Verdict
 from tondo.app.control.resources import Condition, Status, make
 from tondo.app.control.runs import record, run_status
-from tondo.app.control.service_levels import Counts
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.lifecycle.chores import Chores, Monitors
 from tondo.app.lifecycle.view_schedules import ViewSchedules
@@ -33,6 +31,8 @@ from tondo.app.monitoring.regular_checks import RegularChecks
 from tondo.app.monitoring.served_check import keep_check
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_outcomes import Outcome
+from tondo.app.slo.policy.service_levels import Counts
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import Unfinished
 from tondo.features.testing import ManualClock

@@ -13,10 +13,10 @@ from tests.control_bench import FAMILY, ControlBench
 from tondo.app.alerts.policy.outages import Stopped
 from tondo.app.alerts.service import alerting, channels
 from tondo.app.control.catalog import Put
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.resources import Status, make
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY, MINUTE
 
 FAULTS = {

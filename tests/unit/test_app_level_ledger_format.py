@@ -6,8 +6,8 @@ import sqlite3
 from contextlib import closing
 
 from tests.conftest import ROOT
-from tondo.app.control.level_ledger import LevelLedger
-from tondo.app.control.service_levels import WINDOW, Counts
+from tondo.app.slo.policy.service_levels import WINDOW, Counts
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY, SECOND
 from tondo.serving.front_door.report import Report
 

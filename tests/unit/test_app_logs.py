@@ -11,9 +11,9 @@ from tests.learnable_flights import flights_frame
 from tests.learnt import learnt
 from tests.unit.test_app_downtime import door
 from tests.unit.test_app_explaining import served
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.lifecycle.logs import earlier_run_warnings, lines_in
 from tondo.app.platform.compose import open_platform
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import HOUR, SECOND
 from tondo.training.trainers.xgboost import LocalTrainer
 

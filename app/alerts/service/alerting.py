@@ -34,12 +34,12 @@ from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.alerts.service.fallback_alerts import FallbackCheck
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.kinds import kind_of
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.runs import OPEN
-from tondo.app.control.service_levels import RECENT, WINDOW
 from tondo.app.lifecycle.background_jobs import job_alerts
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
+from tondo.app.slo.policy.service_levels import RECENT, WINDOW
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import written
 from tondo.features.durations import MINUTE, SECOND
 

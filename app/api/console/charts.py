@@ -9,8 +9,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from tondo.app.api.recent_metrics import Labels, Line
-from tondo.app.control.level_ledger import SPAN
-from tondo.app.control.service_levels import Counts
+from tondo.app.slo.policy.service_levels import Counts
+from tondo.app.slo.service.ledger import SPAN
 from tondo.features.durations import MINUTE
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, axis_of
 

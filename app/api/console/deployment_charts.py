@@ -13,11 +13,11 @@ from tondo.app.api.console.charts import levels, over_time
 from tondo.app.api.recent_metrics import Line
 from tondo.app.control.catalog import PHASE
 from tondo.app.control.input_ledger import InputLedger, Seen
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.specs import DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.monitoring.acting import results
 from tondo.app.platform.compose import Platform
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import read_moment
 from tondo.features.durations import DAY, MINUTE
 from tondo.serving.monitoring.input_counts import counted_histogram, histogram_in, score_name

@@ -22,10 +22,8 @@ from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.control.documents import document_of
 from tondo.app.control.history import history_of
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.control.progress import progress_of
 from tondo.app.control.replacement import replacement_warning
-from tondo.app.control.service_levels import RECENT, percent
 from tondo.app.control.serving_health import with_unhealthy
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.errors import BadInput, NotFound, TondoError
@@ -43,6 +41,8 @@ from tondo.app.operations.resources import own_events
 from tondo.app.operations.subjects import families_in, family_home, homes_in
 from tondo.app.operations.trainings import list_runs
 from tondo.app.platform.compose import Platform
+from tondo.app.slo.policy.service_levels import RECENT, percent
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.streaming.overview import dead_letters
 from tondo.features.sources import Source
 from tondo.training.evaluation_page.charts import Chart

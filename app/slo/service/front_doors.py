@@ -6,9 +6,9 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass
 
-from tondo.app.control.level_ledger import LevelLedger
 from tondo.app.lifecycle.head import haproxy_binary
 from tondo.app.platform.compose import Platform
+from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import MINUTE
 from tondo.features.errors import DamagedData
 from tondo.serving.environment import observes_haproxy

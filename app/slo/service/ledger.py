@@ -13,9 +13,9 @@ from typing import Any
 
 import orjson
 
-from tondo.app.control.downtime import Downtime, downtime_in, estimates
-from tondo.app.control.service_levels import RECENT, WINDOW, Counts
 from tondo.app.control.small_database import transaction
+from tondo.app.slo.policy.downtime import Downtime, downtime_in, estimates
+from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.front_door.report import Report
 

@@ -1,0 +1,1 @@
+"""Service levels: request counts, availability and error budgets."""
