@@ -15,6 +15,7 @@ import typer
 
 from tondo import __version__
 from tondo.app.alerts import commands as alerts
+from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.platform import entry_point
 from tondo.app.surface import (
@@ -36,10 +37,8 @@ from tondo.app.surface import (
     metrics,
     models,
     monitoring,
-    predictions,
     resources,
     retrieval,
-    rollouts,
     runs,
     signing_in,
     slo,

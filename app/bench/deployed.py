@@ -13,8 +13,8 @@ from tondo.app.control.specs import CHAMPION
 from tondo.app.demo.replay import first_requests, next_period
 from tondo.app.demo.stage import FAMILY, Stage
 from tondo.app.demo.traffic import Background, Body, open_model
+from tondo.app.deployments.service.rollouts import UNDO, order
 from tondo.app.errors import NotFound, Unavailable
-from tondo.app.lifecycle.rollouts import UNDO, order
 from tondo.app.models.gallery import move_alias
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform

@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from tondo.app.control.chains import is_part_of
 from tondo.app.control.definitions import members_of
 from tondo.app.control.own_monitors import is_own
-from tondo.app.control.policies import falls_back_on
 from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import is_pattern
 from tondo.app.control.specs import DRIFT
 from tondo.app.control.trials import tries
+from tondo.app.deployments.policy.checks import falls_back_on
 from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source
 
 

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.policies import deployment_of
 from tondo.app.control.progress import Candidate, Progress, Replica, Verdict, progress_of
 from tondo.app.control.resources import Stored
 from tondo.app.control.specs import ArmSpec, DeploymentSpec, ExperimentSpec, reference_of
@@ -28,6 +27,7 @@ from tondo.app.control.trials import (
     stopped,
 )
 from tondo.app.control.world import World
+from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.times import written
 from tondo.features.clock import Clock

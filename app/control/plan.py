@@ -17,17 +17,17 @@ from tondo.app.control.feature_warnings import feature_warnings
 from tondo.app.control.limits import check_limits, check_tiers, over
 from tondo.app.control.namespaces import STREAM, TABLE, names_of
 from tondo.app.control.own_monitors import is_own
-from tondo.app.control.policies import (
-    check_experiments,
-    check_fallbacks,
-    check_rollouts,
-    unstaged,
-)
 from tondo.app.control.replaced_sources import retention_warnings, successor_warnings
 from tondo.app.control.resources import Resource, Stored
 from tondo.app.control.trials import has_stopped
 from tondo.app.control.unit_warnings import UnitCheck
 from tondo.app.control.visibility import Visibility, list_dependents
+from tondo.app.deployments.policy.checks import (
+    check_experiments,
+    check_fallbacks,
+    check_rollouts,
+    unstaged,
+)
 from tondo.app.errors import DefinitionError
 from tondo.features.library import Library
 

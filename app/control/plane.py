@@ -13,12 +13,9 @@ from typing import Any
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.chains import chain_policies
 from tondo.app.control.consequences import TableSize
-from tondo.app.control.dedicated_replicas import Scales
 from tondo.app.control.definitions import library_of
-from tondo.app.control.deployment import Deployment
 from tondo.app.control.experiments import Experiments
 from tondo.app.control.ownership import SERVED_KINDS, projects_by_subject
-from tondo.app.control.policies import policies_of, projects_in, served_models
 from tondo.app.control.production import held, was_champion
 from tondo.app.control.progress import (
     PENDING,
@@ -46,6 +43,9 @@ from tondo.app.control.runs import is_open
 from tondo.app.control.service import ControlService
 from tondo.app.control.specs import DeploymentSpec, ProjectSpec
 from tondo.app.control.world import MemoryOwn, OwnReplicas, Validator, World
+from tondo.app.deployments.policy.checks import policies_of, projects_in, served_models
+from tondo.app.deployments.policy.dedicated_replicas import Scales
+from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
 from tondo.app.slo.policy.service_levels import FROZEN_TIERS
 from tondo.features.clock import Clock

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from tondo.app.control.dedicated_replicas import APART
 from tondo.app.control.resources import Condition, Status
+from tondo.app.deployments.policy.dedicated_replicas import APART
 
 PENDING, VALIDATING, STAGING, STEADY = "Pending", "Validating", "Staging", "Steady"
 SHADOW, CANARY, PROMOTING = "Shadow", "Canary", "Promoting"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from tondo.app.control.dedicated_replicas import Stage, next_stage, served_by
-from tondo.app.control.deployment import Deployment, advance, outage_of
 from tondo.app.control.progress import STAGING, VALIDATING, Candidate, Progress, Replica
-from tondo.app.control.rollout import split_of, stage_at
 from tondo.app.control.trials import ServedArms
+from tondo.app.deployments.policy.dedicated_replicas import Stage, next_stage, served_by
+from tondo.app.deployments.policy.rollout import split_of, stage_at
+from tondo.app.deployments.policy.state_machine import Deployment, advance, outage_of
 from tondo.serving.arms.split import CURRENT, Split, served_as
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own
 

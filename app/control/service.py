@@ -14,7 +14,6 @@ from typing import Any
 from tondo.app.control.catalog import Catalog, Delete, Put
 from tondo.app.control.consequences import TableSize
 from tondo.app.control.dependents import dependents_of
-from tondo.app.control.deployment import ORDERS
 from tondo.app.control.documents import document_of, resource_data, resource_from, status_from
 from tondo.app.control.limits import check_tiers
 from tondo.app.control.others_changes import plan_in, refuse_overtaken
@@ -26,6 +25,7 @@ from tondo.app.control.runs import record
 from tondo.app.control.specs import DRIFT, DeploymentSpec
 from tondo.app.control.trials import RUNNING, course_of, has_stopped, status_of_course, stopped
 from tondo.app.control.view_versions import readers_in
+from tondo.app.deployments.policy.state_machine import ORDERS
 from tondo.app.errors import BadInput, Conflict
 from tondo.features.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data

@@ -8,8 +8,8 @@ from typing import Any
 
 from tondo.app.control.progress import Candidate
 from tondo.app.control.resources import Condition, Resource, Status, Stored
-from tondo.app.control.rollout import breach
 from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
+from tondo.app.deployments.policy.rollout import breach
 from tondo.features.fingerprint import fingerprint_of
 from tondo.serving.arms.evidence import Tally
 from tondo.serving.arms.split import CURRENT, SHADOW, Split, served_as

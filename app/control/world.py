@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Protocol
 
-from tondo.app.control.dedicated_replicas import Stage, Work
 from tondo.app.control.progress import Candidate, Replica, Slot, Verdict
+from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
 from tondo.app.errors import Unavailable
 from tondo.features.sources import Source
 from tondo.serving.arms.evidence import Tally

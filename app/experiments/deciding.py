@@ -7,10 +7,10 @@ from typing import Any
 
 import numpy as np
 
-from tondo.app.control.policies import deployment_of
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.specs import ExperimentSpec
 from tondo.app.control.trials import course_in
+from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.experiments.comparing import LEAST
 from tondo.app.experiments.report import measured, units_by_arm, why_broken

@@ -8,9 +8,9 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from tondo.app.control.policies import deployment_of
 from tondo.app.control.specs import OF_LOG, ExperimentSpec, MetricSpec
 from tondo.app.control.trials import Course, course_in, labels_of
+from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.experiments.exposures import Exposures, exposures, scored_by_both, unit_types
 from tondo.app.experiments.measures import formula_of

@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from tondo.app.control.model_health import Deployed, examine, examine_use, score
-from tondo.app.control.policies import deployed_models, projects_in
 from tondo.app.control.production import held
 from tondo.app.control.resources import Resource
+from tondo.app.deployments.policy.checks import deployed_models, projects_in
 from tondo.app.models.gallery import find_version
 from tondo.app.monitoring.served_check import latest_check
 from tondo.app.platform.compose import Platform

@@ -23,9 +23,11 @@ from tondo.app.alerts.service.alerting import Alerting
 from tondo.app.alerts.service.outages import Outages
 from tondo.app.backup.standby import Standby, at_home, is_kept
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.dedicated_replicas import Stage, Work
 from tondo.app.control.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
 from tondo.app.control.progress import Replica, Slot
+from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
+from tondo.app.deployments.service.takeover import unfamiliar_inputs
+from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
 from tondo.app.lifecycle.background_jobs import BackgroundJobs, check_for_stuck_jobs
 from tondo.app.lifecycle.chores import Adaptations, Chores, Monitors, Rollouts, end_lost_runs
@@ -35,11 +37,9 @@ from tondo.app.lifecycle.schedules import Schedules
 from tondo.app.lifecycle.training_retries import TrainingRetries
 from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models.training import begin_once, start
-from tondo.app.models.validation import PackageValidator
 from tondo.app.monitoring.regular_checks import RegularChecks
 from tondo.app.monitoring.served_check import consistency_gate
 from tondo.app.monitoring.served_rows import keep_inputs
-from tondo.app.monitoring.takeover import unfamiliar_inputs
 from tondo.app.platform.cluster import NAMESPACE, Cluster, actor_names
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.entry_point import BACKGROUND

@@ -12,10 +12,15 @@ from typing import Any, NamedTuple
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.chains import chains_in
-from tondo.app.control.policies import projects_in, served_models, services_of
 from tondo.app.control.resources import Resource
-from tondo.app.control.serving_health import UNSERVED, Health, HealthSignals, why_unserved
 from tondo.app.control.specs import ProjectSpec
+from tondo.app.deployments.policy.checks import projects_in, served_models, services_of
+from tondo.app.deployments.policy.serving_health import (
+    UNSERVED,
+    Health,
+    HealthSignals,
+    why_unserved,
+)
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.monitoring.freshness import Freshness, freshness_of
 from tondo.app.platform.cluster import connect

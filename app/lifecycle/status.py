@@ -10,9 +10,9 @@ from threading import Thread
 from typing import Any, TypeVar
 
 from tondo.app.alerts.service.service_health import running_services
-from tondo.app.control.policies import deployed_models, services_of
 from tondo.app.control.resources import Stored
-from tondo.app.control.serving_health import why_unserved
+from tondo.app.deployments.policy.checks import deployed_models, services_of
+from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.errors import DamagedData
 from tondo.app.lifecycle.next_step import views_to_materialize
 from tondo.app.lifecycle.processes import memory_of, processes_of

@@ -11,8 +11,8 @@ import orjson
 import pyarrow as pa
 
 from tondo.app.control.progress import Verdict
+from tondo.app.deployments.service.explaining import FamilyFilter, logged_row
 from tondo.app.errors import NotFound
-from tondo.app.models.explaining import FamilyFilter, logged_row
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole
 from tondo.app.store import served_log

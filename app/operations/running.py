@@ -16,15 +16,15 @@ from tondo.app.alerts.service.owners import former_projects
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.control.chains import chains_in
 from tondo.app.control.kinds import kind_of
-from tondo.app.control.policies import deployment_of
 from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
+from tondo.app.deployments.policy.checks import deployment_of
+from tondo.app.deployments.service.explaining import explain
+from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
 from tondo.app.errors import usage
 from tondo.app.experiments.deciding import adapt, decide
 from tondo.app.experiments.report import report
 from tondo.app.lifecycle.next_step import example_of, predict_command
-from tondo.app.lifecycle.rollouts import check_outcomes, order, rollout_of
 from tondo.app.lifecycle.service_levels import service_levels
-from tondo.app.models.explaining import explain
 from tondo.app.monitoring import acting
 from tondo.app.monitoring.live_quality import Period, live_quality
 from tondo.app.operations.data import Until, end_of

@@ -11,12 +11,12 @@ from functools import cached_property
 
 from tondo.app.control.conditions import evaluate
 from tondo.app.control.definitions import library_of
-from tondo.app.control.policies import deployed_models, plan_of, services_of
 from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import homes_of
 from tondo.app.control.specs import ProjectSpec
 from tondo.app.control.version_facts import example_facts, metrics_in, threshold_warnings
 from tondo.app.control.visibility import Visibility
+from tondo.app.deployments.policy.checks import deployed_models, plan_of, services_of
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.chain_conditions import check_chain

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from tondo.app.control.policies import policies_of
 from tondo.app.control.resources import Resource
 from tondo.app.control.view_versions import Defined
+from tondo.app.deployments.policy.checks import policies_of
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_records import clear_record

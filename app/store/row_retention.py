@@ -6,7 +6,7 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from tondo.app.control.chains import homes_of_logs
-from tondo.app.control.policies import projects_in
+from tondo.app.deployments.policy.checks import projects_in
 from tondo.app.platform.compose import Platform
 from tondo.app.store.prediction_table import family_table
 from tondo.features.library import Library

@@ -11,7 +11,7 @@ from rich.console import Console, Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tondo.app.control.serving_health import with_unhealthy
+from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.surface.output import brief, counted
 from tondo.app.surface.recent_traffic import between
 

@@ -125,11 +125,11 @@ def test_every_suite_fits_into_ci():
         ("tests/servers/cassandra.py", "cassandra"),
         ("features/stream/kafka/log.py", "kafka"),
         ("hatch_build.py", "package"),
-        ("app/lifecycle/rollouts.py", "outages"),
+        ("app/deployments/service/rollouts.py", "outages"),
         ("genai_gateway/providers/openai.py", "language-models"),
         ("configs/haproxy.cfg", "recovery"),
         ("docs/serving.md", "manual"),
-        ("app/surface/predictions.py", "platform"),
+        ("app/deployments/commands/predictions.py", "platform"),
     ],
 )
 def test_a_file_affects_the_suite_that_tests_it(checkout, file, suite):

@@ -21,10 +21,10 @@ from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.progress import Candidate, Verdict
 from tondo.app.control.resources import Condition, Status, make
 from tondo.app.control.runs import record, run_status
+from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.lifecycle.chores import Chores, Monitors
 from tondo.app.lifecycle.view_schedules import ViewSchedules
-from tondo.app.models import validation
 from tondo.app.monitoring import acting
 from tondo.app.monitoring.drift import DriftResult
 from tondo.app.monitoring.regular_checks import RegularChecks

@@ -18,6 +18,7 @@ from tondo.app.control.resources import Status, Stored, make
 from tondo.app.control.retraining import Decision, Hold, Retrain
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.specs import MonitorSpec, RuleSpec
+from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.models.request import RunRequest
 from tondo.app.models.served_training import versions_that_read
@@ -38,7 +39,6 @@ from tondo.app.monitoring.drift import (
 )
 from tondo.app.monitoring.freshness import Freshness
 from tondo.app.monitoring.segments import reference_rows
-from tondo.app.monitoring.takeover import unfamiliar_inputs
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings

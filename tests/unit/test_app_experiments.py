@@ -14,9 +14,9 @@ import pytest
 from tests.learnable_flights import START, flights_frame, flights_plan
 from tests.made_packages import put
 from tests.unit.conftest import DEPLOYMENT, create_table, times
-from tondo.app.control.policies import deployment_of
 from tondo.app.control.progress import Candidate
 from tondo.app.control.trials import RUNNING, STOPPED, course_in, status_of_course
+from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.experiments.report import report
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings

@@ -17,8 +17,8 @@ from tondo.app.control.documents import document_of
 from tondo.app.control.names import with_own_names
 from tondo.app.control.resources import Resource, Stored, make, of_definition
 from tondo.app.control.runs import SUCCEEDED, record, run_status
+from tondo.app.deployments.service.explaining import logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
-from tondo.app.models.explaining import logged_row
 from tondo.app.operations import resources
 from tondo.app.operations.declaring import Operation, here
 from tondo.app.operations.permissions import refuse_without, without_names

@@ -16,8 +16,8 @@ from tests.unit.conftest import create_table, times
 from tondo.app.control.catalog import Put
 from tondo.app.control.progress import CANARY, Candidate, Progress, status_of
 from tondo.app.control.resources import make
+from tondo.app.deployments.service.rollouts import check_outcomes
 from tondo.app.errors import NotFound
-from tondo.app.lifecycle.rollouts import check_outcomes
 from tondo.app.monitoring.live_quality import Period, live_quality
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
@@ -226,6 +226,6 @@ def test_a_late_comparison_takes_back_no_other_version(
     """What it found was about a stage that has ended."""
     begin(platform, 1, 2)
     found = {"began": 0, "worse": "it was worse"}
-    monkeypatch.setattr("tondo.app.lifecycle.rollouts.compare_outcomes", lambda *_: found)
+    monkeypatch.setattr("tondo.app.deployments.service.rollouts.compare_outcomes", lambda *_: found)
     assert check_outcomes(platform, "fraud") == found
     assert tondo("rollout", "status", "fraud", "-o", "json").data["phase"] == CANARY

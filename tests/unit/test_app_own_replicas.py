@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.test_app_reconcile import FAMILY, Bench
-from tondo.app.control.dedicated_replicas import (
+from tondo.app.control.resources import make
+from tondo.app.deployments.policy.dedicated_replicas import (
     GRADUATES_AFTER,
     RETURNS_AFTER,
     Stage,
@@ -17,7 +18,6 @@ from tondo.app.control.dedicated_replicas import (
     next_stage,
     weighed,
 )
-from tondo.app.control.resources import make
 from tondo.app.errors import BadInput
 from tondo.features.durations import MINUTE, SECOND
 from tondo.serving.capacity.dedicated_replicas import Needs, Own, route_of

@@ -10,7 +10,6 @@ import pytest
 from tests.control_bench import FAMILY
 from tests.control_bench import ControlBench as Bench
 from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.deployment import Deployment
 from tondo.app.control.plane import PREDICTIONS
 from tondo.app.control.progress import Candidate, Progress, Verdict, progress_of, status_of
 from tondo.app.control.reconcile import (
@@ -23,6 +22,7 @@ from tondo.app.control.reconcile import (
     reconcile,
 )
 from tondo.app.control.resources import Status, make
+from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Unavailable
 from tondo.app.monitoring.served_check import keep_check
 from tondo.training.gallery import ModelVersion

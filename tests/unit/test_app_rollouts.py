@@ -14,9 +14,9 @@ from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.plan import plan
 from tondo.app.control.production import in_production
 from tondo.app.control.resources import Status, make
-from tondo.app.control.rollout import errors_are_larger, is_higher, scores_moved
 from tondo.app.control.runs import record, run_status
 from tondo.app.control.service import ControlService
+from tondo.app.deployments.policy.rollout import errors_are_larger, is_higher, scores_moved
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.projects.loading import load_path
 from tondo.features.durations import HOUR

@@ -16,11 +16,11 @@ import pytest
 from tests.learnable_flights import START
 from tests.unit.conftest import Exporter, times
 from tondo.app.control.progress import Candidate, Verdict
+from tondo.app.deployments.service.explaining import explain
+from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.lifecycle.replica import make_replica
 from tondo.app.models.batch_predictions import predict_rows
 from tondo.app.models.compressing import compress
-from tondo.app.models.explaining import explain
-from tondo.app.models.validation import PackageValidator
 from tondo.app.monitoring.served_check import check
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings

@@ -12,10 +12,10 @@ import pytest
 from tests.control_bench import FAMILY, ControlBench
 from tests.learnable_flights import flights_library
 from tondo.app.control.catalog import Put
-from tondo.app.control.policies import check_experiments
 from tondo.app.control.progress import Verdict
 from tondo.app.control.resources import make
 from tondo.app.control.trials import free_place
+from tondo.app.deployments.policy.checks import check_experiments
 from tondo.app.errors import Conflict, DefinitionError, Unavailable
 from tondo.app.lifecycle.chores import Adaptations
 from tondo.app.times import written

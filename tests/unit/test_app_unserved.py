@@ -12,10 +12,10 @@ from tests.control_bench import FAMILY
 from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.deployment import outage_of
 from tondo.app.control.progress import Candidate, Progress, Slot, Verdict
 from tondo.app.control.resources import make
-from tondo.app.control.serving_health import with_unhealthy
+from tondo.app.deployments.policy.serving_health import with_unhealthy
+from tondo.app.deployments.policy.state_machine import outage_of
 from tondo.app.lifecycle import service_levels
 from tondo.app.lifecycle.status import _deployment
 from tondo.app.operations.running import alerts

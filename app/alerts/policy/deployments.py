@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from tondo.app.alerts.policy.findings import Alert, Finding, Unknown
-from tondo.app.control.deployment import OUTAGES
 from tondo.app.control.progress import (
     ROLLED_BACK,
     ROLLING_BACK,
@@ -14,7 +13,8 @@ from tondo.app.control.progress import (
     progress_of,
 )
 from tondo.app.control.resources import Stored
-from tondo.app.control.serving_health import why_unserved
+from tondo.app.deployments.policy.serving_health import why_unserved
+from tondo.app.deployments.policy.state_machine import OUTAGES
 from tondo.features.durations import MINUTE
 
 TO_SERVE = 3 * MINUTE

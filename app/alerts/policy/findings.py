@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from typing import Literal, get_args
 
 from tondo.app.control.chains import chains_in
-from tondo.app.control.policies import projects_in, served_models
 from tondo.app.control.resources import Stored
 from tondo.app.control.row_values import without_row_values
 from tondo.app.control.version_facts import AlertKind
+from tondo.app.deployments.policy.checks import projects_in, served_models
 from tondo.app.errors import TondoError
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.features.durations import DAY, MINUTE

@@ -24,8 +24,8 @@ from tondo.app.control.documents import document_of
 from tondo.app.control.history import history_of
 from tondo.app.control.progress import progress_of
 from tondo.app.control.replacement import replacement_warning
-from tondo.app.control.serving_health import with_unhealthy
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
+from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments.page import report_page
 from tondo.app.lifecycle.audit import latest

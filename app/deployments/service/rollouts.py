@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from tondo.app.control.progress import Progress, progress_of
-from tondo.app.control.rollout import stages
 from tondo.app.control.specs import DeploymentSpec, RolloutSpec
+from tondo.app.deployments.policy.rollout import stages
+from tondo.app.deployments.service.rollout_outcomes import compare_outcomes, latest_comparison
 from tondo.app.errors import BadInput
-from tondo.app.monitoring.rollout_outcomes import compare_outcomes, latest_comparison
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_records import clear_record

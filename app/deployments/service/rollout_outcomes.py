@@ -9,8 +9,8 @@ import numpy as np
 import orjson
 
 from tondo.app.control.progress import progress_of
-from tondo.app.control.rollout import errors_are_larger
 from tondo.app.control.specs import DeploymentSpec, RolloutSpec
+from tondo.app.deployments.policy.rollout import errors_are_larger
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.models.model_files import model_file, own_model
 from tondo.app.models.served_training import request_ids

@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from tondo.app.control import rollout_hints as hints
 from tondo.app.control.progress import (
     DEGRADED,
     INCONCLUSIVE,
@@ -35,8 +34,9 @@ from tondo.app.control.progress import (
     enter,
 )
 from tondo.app.control.retries import backoff
-from tondo.app.control.rollout import Decision, Next, Stage, Stop, decide, stage_at
 from tondo.app.control.specs import RolloutSpec
+from tondo.app.deployments.policy import rollout_hints as hints
+from tondo.app.deployments.policy.rollout import Decision, Next, Stage, Stop, decide, stage_at
 from tondo.app.errors import Conflict
 from tondo.serving.arms.evidence import Tally, merged
 from tondo.serving.arms.split import served_as

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from tondo.app.control.resources import Resource, Stored
-from tondo.app.control.rollout import stages
 from tondo.app.control.specs import DeploymentSpec, ProjectSpec
+from tondo.app.deployments.policy.rollout import stages
 from tondo.app.errors import DefinitionError, NotFound, TondoError
 from tondo.features.durations import MILLISECOND
 from tondo.features.library import Library

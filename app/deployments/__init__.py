@@ -1,0 +1,1 @@
+"""Deployments: validation, rollouts, dedicated replicas, and requests to served models."""
