@@ -17,6 +17,7 @@ from tondo import __version__
 from tondo.app.alerts import commands as alerts
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
+from tondo.app.experiments import commands as experiments
 from tondo.app.platform import entry_point
 from tondo.app.surface import (
     agents,
@@ -26,7 +27,6 @@ from tondo.app.surface import (
     capacity,
     console,
     demo,
-    experiments,
     features,
     keys,
     kubernetes,

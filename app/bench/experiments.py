@@ -15,7 +15,7 @@ import numpy as np
 import numpy.typing as npt
 
 from tondo.app.bench.report import Json, checked_size, report
-from tondo.app.experiments.statistics import BROKEN_BELOW, Floats, mixture_for, p_values
+from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Floats, mixture_for, p_values
 from tondo.app.platform.compose import Platform
 from tondo.serving.monitoring import Histogram, check, psi
 from tondo.serving.monitoring.drift import chi_square_quantile

@@ -10,8 +10,8 @@ from tondo.app.control.own_monitors import is_own
 from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import is_pattern
 from tondo.app.control.specs import DRIFT
-from tondo.app.control.trials import tries
 from tondo.app.deployments.policy.checks import falls_back_on
+from tondo.app.experiments.policy.arms import tries
 from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source
 
 

@@ -19,7 +19,6 @@ from tondo.app.control.namespaces import STREAM, TABLE, names_of
 from tondo.app.control.own_monitors import is_own
 from tondo.app.control.replaced_sources import retention_warnings, successor_warnings
 from tondo.app.control.resources import Resource, Stored
-from tondo.app.control.trials import has_stopped
 from tondo.app.control.unit_warnings import UnitCheck
 from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.deployments.policy.checks import (
@@ -29,6 +28,7 @@ from tondo.app.deployments.policy.checks import (
     unstaged,
 )
 from tondo.app.errors import DefinitionError
+from tondo.app.experiments.policy.arms import has_stopped
 from tondo.features.library import Library
 
 CREATE, MEANING, TEXT, UNCHANGED, DELETE = "create", "meaning", "text", "unchanged", "delete"

@@ -14,7 +14,6 @@ from tondo.app.control.catalog import Catalog
 from tondo.app.control.chains import chain_policies
 from tondo.app.control.consequences import TableSize
 from tondo.app.control.definitions import library_of
-from tondo.app.control.experiments import Experiments
 from tondo.app.control.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.control.production import held, was_champion
 from tondo.app.control.progress import (
@@ -47,6 +46,7 @@ from tondo.app.deployments.policy.checks import policies_of, projects_in, served
 from tondo.app.deployments.policy.dedicated_replicas import Scales
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
+from tondo.app.experiments.service.scheduling import Experiments
 from tondo.app.slo.policy.service_levels import FROZEN_TIERS
 from tondo.features.clock import Clock
 from tondo.features.durations import MILLISECOND

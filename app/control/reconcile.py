@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from tondo.app.control.progress import STAGING, VALIDATING, Candidate, Progress, Replica
-from tondo.app.control.trials import ServedArms
 from tondo.app.deployments.policy.dedicated_replicas import Stage, next_stage, served_by
 from tondo.app.deployments.policy.rollout import split_of, stage_at
 from tondo.app.deployments.policy.state_machine import Deployment, advance, outage_of
+from tondo.app.experiments.policy.arms import ServedArms
 from tondo.serving.arms.split import CURRENT, Split, served_as
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own
 

@@ -23,10 +23,16 @@ from tondo.app.control.resources import DEFINITIONS, Condition, Resource, Status
 from tondo.app.control.retraining import ACTED, WAITED, WATCHING
 from tondo.app.control.runs import record
 from tondo.app.control.specs import DRIFT, DeploymentSpec
-from tondo.app.control.trials import RUNNING, course_of, has_stopped, status_of_course, stopped
 from tondo.app.control.view_versions import readers_in
 from tondo.app.deployments.policy.state_machine import ORDERS
 from tondo.app.errors import BadInput, Conflict
+from tondo.app.experiments.policy.arms import (
+    RUNNING,
+    course_of,
+    has_stopped,
+    status_of_course,
+    stopped,
+)
 from tondo.features.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data
 

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.progress import progress_of
 from tondo.app.control.resources import Resource, Stored
-from tondo.app.control.trials import course_of, has_stopped
 from tondo.app.errors import NotFound
+from tondo.app.experiments.policy.arms import course_of, has_stopped
 from tondo.features.definitions import FeatureService, FeatureView, RequestView
 from tondo.features.library import Library
 from tondo.features.sources import Source

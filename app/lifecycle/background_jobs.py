@@ -15,8 +15,8 @@ from tondo.app.control.catalog import Catalog
 from tondo.app.control.progress import IN_STAGE
 from tondo.app.control.retries import backoff
 from tondo.app.control.specs import ExperimentSpec
-from tondo.app.control.trials import RUNNING
 from tondo.app.errors import Unavailable
+from tondo.app.experiments.policy.arms import RUNNING
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import Home
 from tondo.app.platform.job_outcomes import Outcome

@@ -15,8 +15,8 @@ from tondo.app.control.resources import Stored
 from tondo.app.control.retries import backoff
 from tondo.app.control.runs import OPEN
 from tondo.app.control.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
-from tondo.app.control.trials import RUNNING, course_of
 from tondo.app.deployments.policy.rollout import stage_at
+from tondo.app.experiments.policy.arms import RUNNING, course_of
 from tondo.app.models.run_folder import is_at_work
 from tondo.app.models.runs import without_process
 from tondo.app.platform.compose import Platform

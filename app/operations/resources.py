@@ -19,9 +19,9 @@ from tondo.app.control.namespaces import GLOBAL_KINDS
 from tondo.app.control.reads import addresses_read, is_within
 from tondo.app.control.replaced_sources import retention_warnings
 from tondo.app.control.resources import DEFINITIONS, Resource, Stored, read_document
-from tondo.app.control.trials import has_stopped
 from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.errors import BadInput, Conflict
+from tondo.app.experiments.policy.arms import has_stopped
 from tondo.app.models.runs import document
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, refuse_without, visible, without_names

@@ -21,8 +21,8 @@ from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
 from tondo.app.errors import usage
-from tondo.app.experiments.deciding import adapt, decide
-from tondo.app.experiments.report import report
+from tondo.app.experiments.service.deciding import adapt, decide
+from tondo.app.experiments.service.report import report
 from tondo.app.lifecycle.next_step import example_of, predict_command
 from tondo.app.lifecycle.service_levels import service_levels
 from tondo.app.monitoring import acting

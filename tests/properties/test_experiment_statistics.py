@@ -7,9 +7,7 @@ import pytest
 from scipy import stats
 
 from tondo.app.bench.experiments import METRICS, drift, false_alarms
-from tondo.app.experiments.comparing import BETTER, OPEN, WORSE, Comparison, decide
-from tondo.app.experiments.deciding import adapted_shares, best_probabilities
-from tondo.app.experiments.statistics import (
+from tondo.app.experiments.policy.statistics import (
     adjusted,
     difference,
     mixture_for,
@@ -20,6 +18,8 @@ from tondo.app.experiments.statistics import (
     shared_alpha,
     unit_means,
 )
+from tondo.app.experiments.service.comparing import BETTER, OPEN, WORSE, Comparison, decide
+from tondo.app.experiments.service.deciding import adapted_shares, best_probabilities
 
 ALPHA = 0.05
 MIXTURE = mixture_for(10_000, ALPHA)

@@ -15,9 +15,9 @@ from tests.learnable_flights import START, flights_frame, flights_plan
 from tests.made_packages import put
 from tests.unit.conftest import DEPLOYMENT, create_table, times
 from tondo.app.control.progress import Candidate
-from tondo.app.control.trials import RUNNING, STOPPED, course_in, status_of_course
 from tondo.app.deployments.policy.checks import deployment_of
-from tondo.app.experiments.report import report
+from tondo.app.experiments.policy.arms import RUNNING, STOPPED, course_in, status_of_course
+from tondo.app.experiments.service.report import report
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.features.durations import DAY, HOUR, MINUTE
@@ -240,7 +240,7 @@ def test_a_decision_overwrites_nobodys_change(
         assert tondo("apply", shop, "--yes").code == 0
         return found
 
-    monkeypatch.setattr("tondo.app.experiments.deciding.deployment_of", overtaken)
+    monkeypatch.setattr("tondo.app.experiments.service.deciding.deployment_of", overtaken)
     decide = ("experiment", "decide", "deeper-trees", "--arm", "deeper", "--reason", "faster")
     assert "others changed the same resources" in tondo(*decide).err
     with platform.catalog() as catalog:

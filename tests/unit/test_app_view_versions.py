@@ -14,9 +14,9 @@ from tondo.app.control.catalog import Catalog, Delete, Put
 from tondo.app.control.definitions import library_of
 from tondo.app.control.progress import Candidate, Progress, status_of
 from tondo.app.control.resources import Status, make, of_definition
-from tondo.app.control.trials import RUNNING, Course, status_of_course, stopped
 from tondo.app.control.view_versions import Defined, readers_in
 from tondo.app.errors import BadInput, DefinitionError, NotFound
+from tondo.app.experiments.policy.arms import RUNNING, Course, status_of_course, stopped
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.store.online import bring_online

@@ -27,7 +27,7 @@ from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.errors import BadInput, NotFound, TondoError
-from tondo.app.experiments.page import report_page
+from tondo.app.experiments.service.page import report_page
 from tondo.app.lifecycle.audit import latest
 from tondo.app.lifecycle.service_levels import ModelLevels, measured, unhealthy
 from tondo.app.models.gallery import find_version, on_record

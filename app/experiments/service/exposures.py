@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
-from tondo.app.experiments.statistics import Ints
+from tondo.app.experiments.policy.statistics import Ints
 from tondo.app.models.served_training import request_ids
 from tondo.app.store.served_log import spine_of
 from tondo.features.dtypes import to_arrow

@@ -36,7 +36,7 @@ def report_command(
         result = here().experiment(name, until=until, segment=segment)
     show_one(result, output, lambda: _text(result))
     if html is not None:
-        from tondo.app.experiments.page import write_report
+        from tondo.app.experiments.service.page import write_report
 
         note(f"wrote {write_report(html, result)}")
 

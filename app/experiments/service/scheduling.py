@@ -9,7 +9,10 @@ from tondo.app.control.catalog import Catalog
 from tondo.app.control.progress import Candidate, Progress, Replica, Verdict, progress_of
 from tondo.app.control.resources import Stored
 from tondo.app.control.specs import ArmSpec, DeploymentSpec, ExperimentSpec, reference_of
-from tondo.app.control.trials import (
+from tondo.app.control.world import World
+from tondo.app.deployments.policy.checks import deployment_of
+from tondo.app.errors import Conflict, TondoError
+from tondo.app.experiments.policy.arms import (
     REFUSED,
     RUNNING,
     STOPPED,
@@ -26,9 +29,6 @@ from tondo.app.control.trials import (
     status_of_course,
     stopped,
 )
-from tondo.app.control.world import World
-from tondo.app.deployments.policy.checks import deployment_of
-from tondo.app.errors import Conflict, TondoError
 from tondo.app.times import written
 from tondo.features.clock import Clock
 from tondo.features.durations import MINUTE

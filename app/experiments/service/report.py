@@ -10,7 +10,8 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.control.specs import MetricSpec
-from tondo.app.experiments.comparing import (
+from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Ints, sample_ratio, shared_alpha
+from tondo.app.experiments.service.comparing import (
     BROKEN,
     Judgement,
     Pair,
@@ -19,10 +20,16 @@ from tondo.app.experiments.comparing import (
     decide,
     differed_before,
 )
-from tondo.app.experiments.exposures import Exposures, unit_keys, unit_types
-from tondo.app.experiments.measures import OF_LOG, Known, Measured, of_log, of_model, of_table
-from tondo.app.experiments.statistics import BROKEN_BELOW, Ints, sample_ratio, shared_alpha
-from tondo.app.experiments.study import Study, study_of
+from tondo.app.experiments.service.exposures import Exposures, unit_keys, unit_types
+from tondo.app.experiments.service.measures import (
+    OF_LOG,
+    Known,
+    Measured,
+    of_log,
+    of_model,
+    of_table,
+)
+from tondo.app.experiments.service.study import Study, study_of
 from tondo.app.monitoring.live_quality import known_outcomes
 from tondo.app.platform.compose import Platform
 from tondo.app.store.served_log import spine_of

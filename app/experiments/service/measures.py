@@ -13,8 +13,8 @@ import pyarrow.compute as pc
 
 from tondo.app.control.specs import OF_MODEL, QUALITY, MetricSpec
 from tondo.app.errors import BadInput
-from tondo.app.experiments.exposures import Exposures, unit_keys
-from tondo.app.experiments.statistics import Floats, Ints, unit_means
+from tondo.app.experiments.policy.statistics import Floats, Ints, unit_means
+from tondo.app.experiments.service.exposures import Exposures, unit_keys
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import Condition, Lake
 from tondo.training.metrics import MEASURES, Outcomes

@@ -9,13 +9,13 @@ import numpy as np
 
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.specs import ExperimentSpec
-from tondo.app.control.trials import course_in
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.experiments.comparing import LEAST
-from tondo.app.experiments.report import measured, units_by_arm, why_broken
-from tondo.app.experiments.statistics import Floats, mean_of
-from tondo.app.experiments.study import study_of
+from tondo.app.experiments.policy.arms import course_in
+from tondo.app.experiments.policy.statistics import Floats, mean_of
+from tondo.app.experiments.service.comparing import LEAST
+from tondo.app.experiments.service.report import measured, units_by_arm, why_broken
+from tondo.app.experiments.service.study import study_of
 from tondo.app.models.gallery import move_alias
 from tondo.app.platform import entry_point
 from tondo.app.platform.client import control, whoami

@@ -9,8 +9,7 @@ from typing import Any
 import numpy as np
 
 from tondo.app.control.specs import ExperimentSpec, MetricSpec
-from tondo.app.experiments.measures import Measured
-from tondo.app.experiments.statistics import (
+from tondo.app.experiments.policy.statistics import (
     Effect,
     Ints,
     adjusted,
@@ -19,6 +18,7 @@ from tondo.app.experiments.statistics import (
     paired_difference,
     shared_alpha,
 )
+from tondo.app.experiments.service.measures import Measured
 
 BETTER, WORSE, OPEN, BROKEN = "better", "worse", "no difference found yet", "assignment broken"
 SURE = 0.001

@@ -9,12 +9,12 @@ import numpy as np
 import numpy.typing as npt
 
 from tondo.app.control.specs import OF_LOG, ExperimentSpec, MetricSpec
-from tondo.app.control.trials import Course, course_in, labels_of
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.experiments.exposures import Exposures, exposures, scored_by_both, unit_types
-from tondo.app.experiments.measures import formula_of
-from tondo.app.experiments.statistics import Floats, Ints
+from tondo.app.experiments.policy.arms import Course, course_in, labels_of
+from tondo.app.experiments.policy.statistics import Floats, Ints
+from tondo.app.experiments.service.exposures import Exposures, exposures, scored_by_both, unit_types
+from tondo.app.experiments.service.measures import formula_of
 from tondo.app.models.model_files import model_file, own_model
 from tondo.app.platform.compose import Platform
 from tondo.app.store.prediction_table import tables_of

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from tondo.app.experiments.comparing import BETTER, BROKEN, WORSE
+from tondo.app.experiments.service.comparing import BETTER, BROKEN, WORSE
 from tondo.app.times import read_moment
 from tondo.features.durations import DAY
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, axis_of
