@@ -18,6 +18,7 @@ from tondo.app.alerts import commands as alerts
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
+from tondo.app.monitoring import commands as monitoring
 from tondo.app.platform import entry_point
 from tondo.app.surface import (
     agents,
@@ -36,7 +37,6 @@ from tondo.app.surface import (
     logs,
     metrics,
     models,
-    monitoring,
     resources,
     retrieval,
     runs,

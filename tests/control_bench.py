@@ -10,7 +10,7 @@ from tondo.app.control.plane import ControlPlane
 from tondo.app.control.progress import Candidate, Verdict
 from tondo.app.control.resources import make
 from tondo.app.control.world import MemoryOwn, MemoryWorld
-from tondo.app.monitoring.served_check import consistency_gate
+from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.training.artifacts import LocalArtifacts

@@ -13,9 +13,9 @@ from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.erasure.proof import proofs, redacted
 from tondo.app.errors import NotFound
-from tondo.app.monitoring.acting import results
-from tondo.app.monitoring.latest_answers import latest_answers
-from tondo.app.monitoring.served_check import record_of
+from tondo.app.monitoring.service.acting import results
+from tondo.app.monitoring.service.latest_answers import latest_answers
+from tondo.app.monitoring.service.served_check import record_of
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, visible, visible_families
 from tondo.app.operations.subjects import homes_in

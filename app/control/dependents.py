@@ -6,12 +6,12 @@ from collections.abc import Iterable
 
 from tondo.app.control.chains import is_part_of
 from tondo.app.control.definitions import members_of
-from tondo.app.control.own_monitors import is_own
 from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import is_pattern
 from tondo.app.control.specs import DRIFT
 from tondo.app.deployments.policy.checks import falls_back_on
 from tondo.app.experiments.policy.arms import tries
+from tondo.app.monitoring.policy.default_monitors import is_own
 from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source
 
 

@@ -20,7 +20,6 @@ from tondo.app.control.others_changes import plan_in, refuse_overtaken
 from tondo.app.control.plan import Plan
 from tondo.app.control.progress import progress_of, status_of
 from tondo.app.control.resources import DEFINITIONS, Condition, Resource, Status
-from tondo.app.control.retraining import ACTED, WAITED, WATCHING
 from tondo.app.control.runs import record
 from tondo.app.control.specs import DRIFT, DeploymentSpec
 from tondo.app.control.view_versions import readers_in
@@ -33,6 +32,7 @@ from tondo.app.experiments.policy.arms import (
     status_of_course,
     stopped,
 )
+from tondo.app.monitoring.policy.retraining import ACTED, WAITED, WATCHING
 from tondo.features.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data
 

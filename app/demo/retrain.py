@@ -7,7 +7,6 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.app.control.resources import make
-from tondo.app.control.retraining import Retrain
 from tondo.app.control.service import apply_arguments
 from tondo.app.demo.learn import Trained, trained
 from tondo.app.demo.online import wait_until_served
@@ -28,7 +27,8 @@ from tondo.app.demo.stage import (
 from tondo.app.demo.traffic import Background, Tally, open_model
 from tondo.app.models.request import RunRequest
 from tondo.app.models.training import submit
-from tondo.app.monitoring.drift import because, check_drift, decide_by
+from tondo.app.monitoring.policy.retraining import Retrain
+from tondo.app.monitoring.service.drift import because, check_drift, decide_by
 from tondo.app.platform.client import control
 from tondo.app.times import read_moment, written
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import SERVICE, Stage
-from tondo.app.monitoring import served_check
+from tondo.app.monitoring.service import served_check
 from tondo.app.store import online as online_jobs
 
 

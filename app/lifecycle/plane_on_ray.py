@@ -37,9 +37,9 @@ from tondo.app.lifecycle.schedules import Schedules
 from tondo.app.lifecycle.training_retries import TrainingRetries
 from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models.training import begin_once, start
-from tondo.app.monitoring.regular_checks import RegularChecks
-from tondo.app.monitoring.served_check import consistency_gate
-from tondo.app.monitoring.served_rows import keep_inputs
+from tondo.app.monitoring.service.regular_checks import RegularChecks
+from tondo.app.monitoring.service.served_check import consistency_gate
+from tondo.app.monitoring.service.served_rows import keep_inputs
 from tondo.app.platform.cluster import NAMESPACE, Cluster, actor_names
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.entry_point import BACKGROUND

@@ -22,7 +22,7 @@ from tondo.app.deployments.policy.serving_health import (
     why_unserved,
 )
 from tondo.app.errors import TondoError, Unavailable
-from tondo.app.monitoring.freshness import Freshness, freshness_of
+from tondo.app.monitoring.service.freshness import Freshness, freshness_of
 from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
 from tondo.app.slo.policy.downtime import Downtime

@@ -14,7 +14,7 @@ from tondo.app.control.definitions import library_of
 from tondo.app.control.dependents import needs_of
 from tondo.app.control.resources import DEFINITIONS, of_definition
 from tondo.app.errors import BadInput, NotFound, Usage, usage
-from tondo.app.monitoring import served_check
+from tondo.app.monitoring.service import served_check
 from tondo.app.operations.declaring import Advance, NewFile, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, hidden_as, of_caller, refuse_without, seen
 from tondo.app.operations.project_data import mark_set, visible_set

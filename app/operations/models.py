@@ -10,7 +10,6 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.lifecycle.model_health import model_health
 from tondo.app.models import gallery as models
 from tondo.app.models.batch_predictions import predict_rows as predict_in_batches
 from tondo.app.models.compressing import compress as compress_version
@@ -21,6 +20,7 @@ from tondo.app.models.gallery import search as search_versions
 from tondo.app.models.pruning import plan_pruning, prune
 from tondo.app.models.rebuild import rebuild as rebuild_version
 from tondo.app.models.request import RunRequest, new_run_id
+from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.data import Type, Written
 from tondo.app.operations.declaring import (
     Advance,

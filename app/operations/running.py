@@ -25,8 +25,8 @@ from tondo.app.experiments.service.deciding import adapt, decide
 from tondo.app.experiments.service.report import report
 from tondo.app.lifecycle.next_step import example_of, predict_command
 from tondo.app.lifecycle.service_levels import service_levels
-from tondo.app.monitoring import acting
-from tondo.app.monitoring.live_quality import Period, live_quality
+from tondo.app.monitoring.service import acting
+from tondo.app.monitoring.service.live_quality import Period, live_quality
 from tondo.app.operations.data import Until, end_of
 from tondo.app.operations.declaring import Advance, Scope, operation
 from tondo.app.operations.permissions import (

@@ -15,13 +15,13 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.conditions import evaluate
 from tondo.app.control.resources import Condition, Status, Stored
-from tondo.app.control.retraining import ACTED, WAITED, RetrainingPolicy, too_early
 from tondo.app.control.runs import is_open
 from tondo.app.control.service import ControlService
 from tondo.app.control.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
 from tondo.app.control.version_facts import facts_of
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.models.request import new_run_id
+from tondo.app.monitoring.policy.retraining import ACTED, WAITED, RetrainingPolicy, too_early
 from tondo.app.platform.compose import Platform
 from tondo.app.rules.actions import Actions, Train
 from tondo.app.rules.feed import Course, Feed, Firing, Key, course_of, key_of, scope_of, status_of

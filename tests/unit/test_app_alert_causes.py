@@ -25,10 +25,10 @@ from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.lifecycle.chores import Chores, Monitors
 from tondo.app.lifecycle.view_schedules import ViewSchedules
-from tondo.app.monitoring import acting
-from tondo.app.monitoring.drift import DriftResult
-from tondo.app.monitoring.regular_checks import RegularChecks
-from tondo.app.monitoring.served_check import keep_check
+from tondo.app.monitoring.service import acting
+from tondo.app.monitoring.service.drift import DriftResult
+from tondo.app.monitoring.service.regular_checks import RegularChecks
+from tondo.app.monitoring.service.served_check import keep_check
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_outcomes import Outcome
 from tondo.app.slo.policy.service_levels import Counts

@@ -22,8 +22,8 @@ from tondo.app.control.progress import CANARY, INCONCLUSIVE, Candidate, Progress
 from tondo.app.control.resources import make
 from tondo.app.control.runs import FAILED, record, run_status
 from tondo.app.lifecycle.audit import changes
-from tondo.app.monitoring.acting import keep_result
-from tondo.app.monitoring.drift import DriftResult
+from tondo.app.monitoring.service.acting import keep_result
+from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.features.testing import ManualClock
 from tondo.serving.monitoring import DriftReport, FeatureDrift

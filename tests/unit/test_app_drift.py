@@ -13,9 +13,7 @@ from tests.learnable_flights import MINUTE, START
 from tests.logged import logged
 from tests.unit.conftest import create_table, times
 from tondo.app.control.documents import status_data
-from tondo.app.control.input_ledger import Seen
 from tondo.app.control.resources import Status, Stored, make
-from tondo.app.control.retraining import Decision, Hold, Retrain
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.specs import MonitorSpec, RuleSpec
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
@@ -23,9 +21,10 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.models.request import RunRequest
 from tondo.app.models.served_training import versions_that_read
 from tondo.app.models.training import run_here
-from tondo.app.monitoring import served_rows
-from tondo.app.monitoring.acting import act, alert_of, record_failure, record_found
-from tondo.app.monitoring.drift import (
+from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
+from tondo.app.monitoring.service import served_rows
+from tondo.app.monitoring.service.acting import act, alert_of, record_failure, record_found
+from tondo.app.monitoring.service.drift import (
     DriftResult,
     apply_rule,
     because,
@@ -37,8 +36,9 @@ from tondo.app.monitoring.drift import (
     decide_by,
     rules_on,
 )
-from tondo.app.monitoring.freshness import Freshness
-from tondo.app.monitoring.segments import reference_rows
+from tondo.app.monitoring.service.freshness import Freshness
+from tondo.app.monitoring.service.input_ledger import Seen
+from tondo.app.monitoring.service.segments import reference_rows
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings

@@ -14,11 +14,11 @@ import pytest
 from tests.learnable_flights import flights_frame, flights_model, flights_plan, write_flights
 from tests.trained import trained
 from tondo.app.api.console.drift_table import drift_table
-from tondo.app.control.input_ledger import Seen
 from tondo.app.control.specs import MonitorSpec
-from tondo.app.monitoring.drift import DriftResult, compare_counts, compare_rows
-from tondo.app.monitoring.segments import segment_histograms
-from tondo.app.surface.monitoring import _cells
+from tondo.app.monitoring.commands import _cells
+from tondo.app.monitoring.service.drift import DriftResult, compare_counts, compare_rows
+from tondo.app.monitoring.service.input_ledger import Seen
+from tondo.app.monitoring.service.segments import segment_histograms
 from tondo.features import col
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, check
 from tondo.serving.monitoring.input_counts import (

@@ -7,8 +7,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tondo.app.control.input_ledger import InputLedger
-from tondo.app.monitoring import served_rows
+from tondo.app.monitoring.service import served_rows
+from tondo.app.monitoring.service.input_ledger import InputLedger
 from tondo.app.platform.compose import open_platform
 from tondo.features.durations import DAY, HOUR, SECOND
 from tondo.features.testing import ManualClock

@@ -18,7 +18,7 @@ from tondo.app.control.progress import CANARY, Candidate, Progress, status_of
 from tondo.app.control.resources import make
 from tondo.app.deployments.service.rollouts import check_outcomes
 from tondo.app.errors import NotFound
-from tondo.app.monitoring.live_quality import Period, live_quality
+from tondo.app.monitoring.service.live_quality import Period, live_quality
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.store.prediction_table import LakePredictions, tables_of

@@ -10,9 +10,9 @@ import orjson
 import pytest
 
 from tondo.app.control.catalog import Put
-from tondo.app.control.model_health import Deployed, examine, examine_use, score
 from tondo.app.control.resources import Status, make
-from tondo.app.lifecycle.model_health import model_health
+from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
+from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY

@@ -14,7 +14,7 @@ from tests.logged import logged
 from tests.made_packages import put
 from tests.unit.conftest import create_table
 from tondo.app.errors import Conflict, NotFound
-from tondo.app.monitoring.served_check import check, record_of
+from tondo.app.monitoring.service.served_check import check, record_of
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.store.features import put_in

@@ -12,7 +12,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.app.lifecycle.next_step import next_command
-from tondo.app.monitoring.freshness import freshness_of
+from tondo.app.monitoring.service.freshness import freshness_of
 from tondo.app.platform.compose import open_platform
 
 DEFINITIONS = """from datetime import datetime

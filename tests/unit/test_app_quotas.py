@@ -12,13 +12,13 @@ from tests.conftest import Tondo
 from tests.released_home import unpacked
 from tondo.app.access.roles import EVERYWHERE, Role
 from tondo.app.control.catalog import Catalog, Put
-from tondo.app.control.own_monitors import monitors_to_change
 from tondo.app.control.plan import plan
 from tondo.app.control.resources import Resource, Stored, make, of_definition
 from tondo.app.control.runs import run_status
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.models.runs import document
 from tondo.app.models.training_quota import TrainingQuotas, refuse_over_quota
+from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.operations.reach import Reach, role_for
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.features.definitions import Source

@@ -24,7 +24,7 @@ from tondo.app.control.reconcile import (
 from tondo.app.control.resources import Status, make
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Unavailable
-from tondo.app.monitoring.served_check import keep_check
+from tondo.app.monitoring.service.served_check import keep_check
 from tondo.training.gallery import ModelVersion
 
 

@@ -21,7 +21,7 @@ from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.lifecycle.replica import make_replica
 from tondo.app.models.batch_predictions import predict_rows
 from tondo.app.models.compressing import compress
-from tondo.app.monitoring.served_check import check
+from tondo.app.monitoring.service.served_check import check
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.store.online import materialize

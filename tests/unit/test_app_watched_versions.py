@@ -11,11 +11,11 @@ import pytest
 
 import tondo.features as f
 from tondo.app.control.catalog import Put
-from tondo.app.control.own_monitors import monitors_to_change
 from tondo.app.control.resources import make
 from tondo.app.errors import NotFound
-from tondo.app.monitoring.calendar_columns import calendar_columns
-from tondo.app.monitoring.watched_version import watched_version
+from tondo.app.monitoring.policy.default_monitors import monitors_to_change
+from tondo.app.monitoring.service.calendar_columns import calendar_columns
+from tondo.app.monitoring.service.watched_version import watched_version
 from tondo.app.platform.compose import open_platform
 from tondo.features.durations import DAY, HOUR
 from tondo.features.library import Library

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding, Unknown
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.resources import Stored
-from tondo.app.control.retraining import ACTED
 from tondo.app.control.runs import FAILED, SUCCEEDED, UNCHANGED, message_of
+from tondo.app.monitoring.policy.retraining import ACTED
 from tondo.features.durations import MINUTE
 
 _TO_RECOVER = MINUTE

@@ -12,10 +12,10 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.api.console.charts import levels, over_time
 from tondo.app.api.recent_metrics import Line
 from tondo.app.control.catalog import PHASE
-from tondo.app.control.input_ledger import InputLedger, Seen
 from tondo.app.control.specs import DeploymentSpec
 from tondo.app.errors import NotFound
-from tondo.app.monitoring.acting import results
+from tondo.app.monitoring.service.acting import results
+from tondo.app.monitoring.service.input_ledger import InputLedger, Seen
 from tondo.app.platform.compose import Platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import read_moment

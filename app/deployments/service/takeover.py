@@ -15,7 +15,7 @@ from dataclasses import replace
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.monitoring.served_rows import answers_in
+from tondo.app.monitoring.service.served_rows import answers_in
 from tondo.app.platform.compose import Platform
 from tondo.app.store.served_log import package_behind, spine_of
 from tondo.features.dtypes import to_arrow

@@ -30,7 +30,7 @@ from tondo.app.experiments.service.measures import (
     of_table,
 )
 from tondo.app.experiments.service.study import Study, study_of
-from tondo.app.monitoring.live_quality import known_outcomes
+from tondo.app.monitoring.service.live_quality import known_outcomes
 from tondo.app.platform.compose import Platform
 from tondo.app.store.served_log import spine_of
 from tondo.app.times import written

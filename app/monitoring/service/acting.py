@@ -13,11 +13,11 @@ import orjson
 from tondo.app.alerts.policy.findings import failure_of
 from tondo.app.control.documents import status_data
 from tondo.app.control.resources import Condition, Status
-from tondo.app.control.retraining import Decision, Hold, Retrain
 from tondo.app.control.specs import MonitorSpec
 from tondo.app.models.request import RunRequest, new_run_id
 from tondo.app.models.training import begin
-from tondo.app.monitoring.drift import DriftResult, because, check_drift, decide_by
+from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
+from tondo.app.monitoring.service.drift import DriftResult, because, check_drift, decide_by
 from tondo.app.platform.client import Control, control
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole

@@ -16,10 +16,14 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.control.input_ledger import Seen
-from tondo.app.control.own_monitors import is_own
 from tondo.app.control.resources import Stored
-from tondo.app.control.retraining import (
+from tondo.app.control.selecting import Home, homes_of, selects
+from tondo.app.control.specs import DRIFT, MonitorSpec, RuleSpec
+from tondo.app.errors import BadInput, NotFound
+from tondo.app.models.model_files import model_file, own_model
+from tondo.app.models.training_quota import TrainingQuotas
+from tondo.app.monitoring.policy.default_monitors import is_own
+from tondo.app.monitoring.policy.retraining import (
     Decision,
     DriftEvidence,
     Hold,
@@ -27,17 +31,13 @@ from tondo.app.control.retraining import (
     RetrainingPolicy,
     decide,
 )
-from tondo.app.control.selecting import Home, homes_of, selects
-from tondo.app.control.specs import DRIFT, MonitorSpec, RuleSpec
-from tondo.app.errors import BadInput, NotFound
-from tondo.app.models.model_files import model_file, own_model
-from tondo.app.models.training_quota import TrainingQuotas
-from tondo.app.monitoring.calendar_columns import calendar_columns
-from tondo.app.monitoring.freshness import Freshness, freshness_of
-from tondo.app.monitoring.indirect_texts import compare_texts, indirect_texts
-from tondo.app.monitoring.segments import reference_rows, segment_histograms
-from tondo.app.monitoring.served_rows import inputs_seen, served_rows
-from tondo.app.monitoring.watched_version import watched_version
+from tondo.app.monitoring.service.calendar_columns import calendar_columns
+from tondo.app.monitoring.service.freshness import Freshness, freshness_of
+from tondo.app.monitoring.service.indirect_texts import compare_texts, indirect_texts
+from tondo.app.monitoring.service.input_ledger import Seen
+from tondo.app.monitoring.service.segments import reference_rows, segment_histograms
+from tondo.app.monitoring.service.served_rows import inputs_seen, served_rows
+from tondo.app.monitoring.service.watched_version import watched_version
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features.algebra.view import micros

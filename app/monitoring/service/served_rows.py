@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from tondo.app.control.input_ledger import InputLedger, Seen
 from tondo.app.errors import NotFound, Unavailable
+from tondo.app.monitoring.service.input_ledger import InputLedger, Seen
 from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
 from tondo.app.store.prediction_table import tables_of

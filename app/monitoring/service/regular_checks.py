@@ -9,10 +9,10 @@ from pathlib import Path
 import orjson
 
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.own_monitors import monitors_to_change
 from tondo.app.control.retries import backoff
 from tondo.app.deployments.policy.checks import served_models, services_of
-from tondo.app.monitoring.served_check import latest_check
+from tondo.app.monitoring.policy.default_monitors import monitors_to_change
+from tondo.app.monitoring.service.served_check import latest_check
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole
 from tondo.app.slo.policy.service_levels import WINDOW

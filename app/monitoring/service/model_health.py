@@ -6,12 +6,12 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from tondo.app.control.model_health import Deployed, examine, examine_use, score
 from tondo.app.control.production import held
 from tondo.app.control.resources import Resource
 from tondo.app.deployments.policy.checks import deployed_models, projects_in
 from tondo.app.models.gallery import find_version
-from tondo.app.monitoring.served_check import latest_check
+from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
+from tondo.app.monitoring.service.served_check import latest_check
 from tondo.app.platform.compose import Platform
 from tondo.app.slo.policy.service_levels import WINDOW, Counts, spent
 from tondo.app.slo.service.ledger import LevelLedger
