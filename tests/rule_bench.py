@@ -8,10 +8,10 @@ from typing import Any
 
 from tests.control_bench import FAMILY, ControlBench
 from tondo.app.alerts.service.book import AlertBook
+from tondo.app.automation.service.rules import make_rules
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
 from tondo.app.models.request import RunRequest
-from tondo.app.rules.rules import make_rules
 from tondo.training.gallery import aliases_of
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
+from tondo.app.automation.service.feed import course_of
 from tondo.app.control import runs
 from tondo.app.control.catalog import PHASE, Catalog, Event
 from tondo.app.control.resources import Stored
@@ -22,7 +23,6 @@ from tondo.app.platform.changes import (
     UNSUCCESSFUL,
     Change,
 )
-from tondo.app.rules.feed import course_of
 from tondo.training.gallery import AuditEntry
 
 Data = dict[str, Any]

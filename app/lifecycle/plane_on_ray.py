@@ -21,6 +21,19 @@ from tondo.actors.online.feature_cache import start_feature_cache
 from tondo.actors.online.prediction_writer import start_prediction_writer
 from tondo.app.alerts.service.alerting import Alerting
 from tondo.app.alerts.service.outages import Outages
+from tondo.app.automation.service.background_jobs import BackgroundJobs, check_for_stuck_jobs
+from tondo.app.automation.service.chores import (
+    Adaptations,
+    Chores,
+    Monitors,
+    Rollouts,
+    end_lost_runs,
+)
+from tondo.app.automation.service.happenings import Registry
+from tondo.app.automation.service.rules import make_rules
+from tondo.app.automation.service.schedules import Schedules
+from tondo.app.automation.service.training_retries import TrainingRetries
+from tondo.app.automation.service.view_schedules import ViewSchedules
 from tondo.app.backup.standby import Standby, at_home, is_kept
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
@@ -29,13 +42,8 @@ from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
-from tondo.app.lifecycle.background_jobs import BackgroundJobs, check_for_stuck_jobs
-from tondo.app.lifecycle.chores import Adaptations, Chores, Monitors, Rollouts, end_lost_runs
 from tondo.app.lifecycle.head import haproxy_binary
 from tondo.app.lifecycle.replica import build_replica
-from tondo.app.lifecycle.schedules import Schedules
-from tondo.app.lifecycle.training_retries import TrainingRetries
-from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models.training import begin_once, start
 from tondo.app.monitoring.service.regular_checks import RegularChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
@@ -47,8 +55,6 @@ from tondo.app.platform.job_outcomes import Outcome, outcome
 from tondo.app.platform.jobs import CHORES, forget, open_jobs, submit
 from tondo.app.platform.other_nodes import Follower, Publisher, disown, keep, without_home
 from tondo.app.platform.work import Desk
-from tondo.app.rules.happenings import Registry
-from tondo.app.rules.rules import make_rules
 from tondo.app.slo.policy.service_levels import WINDOW, is_spent
 from tondo.app.slo.service.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
 from tondo.app.slo.service.ledger import LevelLedger

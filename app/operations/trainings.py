@@ -11,10 +11,10 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.automation.service.backfill import plan_backfill
 from tondo.app.control.resources import Resource
 from tondo.app.errors import Conflict, NotFound, TondoError, usage
 from tondo.app.models import runs, training
-from tondo.app.models.backfill import plan_backfill
 from tondo.app.models.model_files import latest_sent, project_of, sent_to
 from tondo.app.models.request import RunRequest, keep_request, new_run_id
 from tondo.app.models.request import Search as SearchPlan

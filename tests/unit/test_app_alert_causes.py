@@ -17,14 +17,14 @@ from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
+from tondo.app.automation.service.chores import Chores, Monitors
+from tondo.app.automation.service.view_schedules import ViewSchedules
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.progress import Candidate, Verdict
 from tondo.app.control.resources import Condition, Status, make
 from tondo.app.control.runs import record, run_status
 from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
-from tondo.app.lifecycle.chores import Chores, Monitors
-from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.monitoring.service import acting
 from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.monitoring.service.regular_checks import RegularChecks

@@ -14,9 +14,13 @@ from tests.control_bench import FAMILY
 from tests.unit.test_app_alert_hints import assert_runs, commands_in
 from tondo.app import cli
 from tondo.app.alerts.policy.findings import failure_of
+from tondo.app.automation.service.background_jobs import (
+    BackgroundJobs,
+    check_for_stuck_jobs,
+    job_alerts,
+)
 from tondo.app.control.resources import Status
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.lifecycle.background_jobs import BackgroundJobs, check_for_stuck_jobs, job_alerts
 from tondo.app.platform import entry_point
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_outcomes import Outcome

@@ -13,14 +13,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.released_home import unpacked
+from tondo.app.automation.service.schedules import Schedules
+from tondo.app.automation.service.training_retries import TrainingRetries
+from tondo.app.automation.service.view_schedules import ViewSchedules
 from tondo.app.control.catalog import Catalog, Delete, Put
 from tondo.app.control.cron import latest_time, times_after, times_between
 from tondo.app.control.resources import make
 from tondo.app.control.runs import run_status
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.lifecycle.schedules import Schedules
-from tondo.app.lifecycle.training_retries import TrainingRetries
-from tondo.app.lifecycle.view_schedules import ViewSchedules
 from tondo.app.models.request import RunRequest
 from tondo.app.models.training_quota import refuse_over_quota
 from tondo.app.platform.compose import Platform, open_platform

@@ -11,13 +11,13 @@ import pytest
 
 from tests.control_bench import FAMILY, ControlBench
 from tests.learnable_flights import flights_library
+from tondo.app.automation.service.chores import Adaptations
 from tondo.app.control.catalog import Put
 from tondo.app.control.progress import Verdict
 from tondo.app.control.resources import make
 from tondo.app.deployments.policy.checks import check_experiments
 from tondo.app.errors import Conflict, DefinitionError, Unavailable
 from tondo.app.experiments.policy.arms import free_place
-from tondo.app.lifecycle.chores import Adaptations
 from tondo.app.times import written
 from tondo.features.durations import HOUR, MINUTE
 from tondo.serving.arms.evidence import Tally

@@ -32,10 +32,10 @@ from tondo.app.alerts.service.data_alerts import skew_alerts, stale_alerts
 from tondo.app.alerts.service.delivery import Delivery, alert_data, delivery_states
 from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.alerts.service.fallback_alerts import FallbackCheck
+from tondo.app.automation.service.background_jobs import job_alerts
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.kinds import kind_of
 from tondo.app.control.runs import OPEN
-from tondo.app.lifecycle.background_jobs import job_alerts
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW

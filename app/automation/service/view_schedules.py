@@ -5,15 +5,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from tondo.app.automation.policy.schedules import Begin, Wait, decide_by_time
+from tondo.app.automation.service.schedules import due_time, refused
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.cron import times_after
 from tondo.app.control.resources import Condition, Status, Stored
 from tondo.app.control.retries import backoff
 from tondo.app.control.runs import FAILED, SUCCEEDED
-from tondo.app.control.schedules import Begin, Wait, decide_by_time
 from tondo.app.control.specs import ScheduleSpec
 from tondo.app.errors import TondoError
-from tondo.app.lifecycle.schedules import due_time, refused
 from tondo.app.platform.job_outcomes import Outcome
 from tondo.app.times import read_moment, written
 from tondo.features.clock import Clock

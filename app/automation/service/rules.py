@@ -12,6 +12,18 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from tondo.app.alerts.service.book import AlertBook
+from tondo.app.automation.service.actions import Actions, Train
+from tondo.app.automation.service.feed import (
+    Course,
+    Feed,
+    Firing,
+    Key,
+    course_of,
+    key_of,
+    scope_of,
+    status_of,
+)
+from tondo.app.automation.service.happenings import Happening, Registry, logs_of
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.conditions import evaluate
 from tondo.app.control.resources import Condition, Status, Stored
@@ -23,9 +35,6 @@ from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.models.request import new_run_id
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, RetrainingPolicy, too_early
 from tondo.app.platform.compose import Platform
-from tondo.app.rules.actions import Actions, Train
-from tondo.app.rules.feed import Course, Feed, Firing, Key, course_of, key_of, scope_of, status_of
-from tondo.app.rules.happenings import Happening, Registry, logs_of
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
 from tondo.training.gallery import ModelVersion, aliases_of, having

@@ -8,6 +8,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from tondo.app.automation.policy.schedules import (
+    Begin,
+    Decision,
+    Skip,
+    Wait,
+    decide_by_changes,
+    decide_by_time,
+)
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.cron import times_after
 from tondo.app.control.resources import Condition, Status, Stored
@@ -23,14 +31,6 @@ from tondo.app.control.runs import (
     message_of,
     record,
     run_status,
-)
-from tondo.app.control.schedules import (
-    Begin,
-    Decision,
-    Skip,
-    Wait,
-    decide_by_changes,
-    decide_by_time,
 )
 from tondo.app.control.specs import ScheduleSpec
 from tondo.app.errors import TondoError

@@ -12,6 +12,8 @@ from dataclasses import dataclass, replace
 
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.book import AlertBook
+from tondo.app.automation.service.feed import Firing
+from tondo.app.automation.service.happenings import RULE, Registry
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.production import was_champion
 from tondo.app.control.replacement import replacement_warning
@@ -21,8 +23,6 @@ from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.control.specs import CHAMPION, reference_of
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.models.request import RunRequest
-from tondo.app.rules.feed import Firing
-from tondo.app.rules.happenings import RULE, Registry
 from tondo.features.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of
 

@@ -1,1 +1,0 @@
-"""Rules: what the platform does by itself when something happens to a model."""
