@@ -20,6 +20,7 @@ from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
 from tondo.app.monitoring import commands as monitoring
 from tondo.app.platform import entry_point
+from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.surface import (
     agents,
     audit,
@@ -39,14 +40,11 @@ from tondo.app.surface import (
     models,
     resources,
     retrieval,
-    runs,
     signing_in,
     slo,
     starting,
     top,
     tracking,
-    training,
-    tuning,
     watch,
 )
 from tondo.app.surface.output import note

@@ -11,7 +11,7 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.automation.service.rules import make_rules
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
-from tondo.app.models.request import RunRequest
+from tondo.app.runs.service.request import RunRequest
 from tondo.training.gallery import aliases_of
 
 

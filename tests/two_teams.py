@@ -16,11 +16,11 @@ from tondo.app.cli import run
 from tondo.app.control.documents import document_of
 from tondo.app.control.runs import RUNNING, record, run_status
 from tondo.app.gateway.assembly import open_prompts
-from tondo.app.models.run_folder import at_work, cancelled_by
 from tondo.app.operations import data, gateway, people
 from tondo.app.operations.declaring import here
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.runs.service.run_folder import at_work, cancelled_by
 from tondo.training.gallery import ModelVersion, to_data
 
 TEAM = "bob"

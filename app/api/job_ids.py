@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.models.request import job_of
 from tondo.app.operations.permissions import Data
 from tondo.app.platform.jobs import CHORES, chosen_id
+from tondo.app.runs.service.request import job_of
 
 _LIST = "List them: ray job list"
 

@@ -24,10 +24,8 @@ from tondo.app.api.entrance import REFUSED
 from tondo.app.api.job_ids import Job, JobIds
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import BadInput, TondoError, Unavailable
-from tondo.app.models.training_quota import admitting_job
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, of_caller, refuse_without
-from tondo.app.operations.sent_code import refuse_code
 from tondo.app.operations.subjects import families_in
 from tondo.app.platform import jobs
 from tondo.app.platform.change_record import on_record
@@ -41,6 +39,8 @@ from tondo.app.platform.submitters import (
     submitter_for,
     variables_for,
 )
+from tondo.app.runs.service.sent_code import refuse_code
+from tondo.app.runs.service.training_quota import admitting_job
 
 routes = Routes("Ray jobs")
 _NAME = r"^\w[\w.-]*$"

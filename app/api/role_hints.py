@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import Identity
-from tondo.app.operations.sent_code import refuse_code
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.sent_code import refuse_code
 from tondo.serving.errors import Forbidden
 
 _SENDS_CODE = {

@@ -10,9 +10,9 @@ from typing import Any
 from tondo.app.demo.plain import fit, read_matrices
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import FAMILY, PROJECT, SERVICE, Stage
-from tondo.app.models.request import RunRequest
-from tondo.app.models.training import submit
 from tondo.app.projects.loading import find_model, load_model
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.training import submit
 
 BASELINES = {
     SERVICE: ("arrival_delay_request_only", "departure delay unknown"),

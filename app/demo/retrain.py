@@ -25,11 +25,11 @@ from tondo.app.demo.stage import (
     clock_text,
 )
 from tondo.app.demo.traffic import Background, Tally, open_model
-from tondo.app.models.request import RunRequest
-from tondo.app.models.training import submit
 from tondo.app.monitoring.policy.retraining import Retrain
 from tondo.app.monitoring.service.drift import because, check_drift, decide_by
 from tondo.app.platform.client import control
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.training import submit
 from tondo.app.times import read_moment, written
 
 SETTINGS = {

@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 
 from tondo.app.erasure.scope import Scope
 from tondo.app.errors import BadInput
-from tondo.app.models.model_files import sent_for
+from tondo.app.runs.service.model_files import sent_for
 from tondo.features.reading.files import DataFile, data_file, file_digest
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import WholeFiles

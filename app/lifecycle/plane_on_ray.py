@@ -44,7 +44,6 @@ from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
 from tondo.app.lifecycle.head import haproxy_binary
 from tondo.app.lifecycle.replica import build_replica
-from tondo.app.models.training import begin_once, start
 from tondo.app.monitoring.service.regular_checks import RegularChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import keep_inputs
@@ -55,6 +54,7 @@ from tondo.app.platform.job_outcomes import Outcome, outcome
 from tondo.app.platform.jobs import CHORES, forget, open_jobs, submit
 from tondo.app.platform.other_nodes import Follower, Publisher, disown, keep, without_home
 from tondo.app.platform.work import Desk
+from tondo.app.runs.service.training import begin_once, start
 from tondo.app.slo.policy.service_levels import WINDOW, is_spent
 from tondo.app.slo.service.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
 from tondo.app.slo.service.ledger import LevelLedger

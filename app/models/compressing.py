@@ -11,13 +11,13 @@ import pyarrow as pa
 
 from tondo.app.errors import BadInput
 from tondo.app.models.rebuild import RecordedRun, recorded_run, training_again
-from tondo.app.models.request import RunRequest, new_run_id
-from tondo.app.models.run import Advance, Run
-from tondo.app.models.run_folder import at_work
-from tondo.app.models.served_training import SERVED_AT, logged_features, versions_that_read
-from tondo.app.models.trainers import near_trainer
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.request import RunRequest, new_run_id
+from tondo.app.runs.service.run import Advance, Run
+from tondo.app.runs.service.run_folder import at_work
+from tondo.app.runs.service.served_training import SERVED_AT, logged_features, versions_that_read
+from tondo.app.runs.service.trainers import near_trainer
 from tondo.features.plan import ServicePlan
 from tondo.training.compression.variants import ORIGINAL, Variant, choose, variants
 from tondo.training.gallery import ModelVersion, check_whole

@@ -7,9 +7,9 @@ from typing import Any
 
 from tondo.app.errors import BadInput
 from tondo.app.models.rebuild import recorded_run
-from tondo.app.models.run import Advance
-from tondo.app.models.trainers import near_trainer
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.run import Advance
+from tondo.app.runs.service.trainers import near_trainer
 from tondo.features.fingerprint import covers
 from tondo.training import steps
 from tondo.training.comparison import FEWEST_ROWS, unseen_rows

@@ -13,10 +13,10 @@ from tondo.app.control.runs import held_by, is_open
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.models.bundle import Bundle, is_bundle, open_bundle, write_bundle
 from tondo.app.models.gallery import find_version
-from tondo.app.models.request import RunRequest
-from tondo.app.models.run import Advance
 from tondo.app.platform.client import control, controlled_gallery, whoami
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.run import Advance
 from tondo.training.gallery import ModelVersion, check_whole, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries
@@ -54,7 +54,7 @@ def import_file(
 
     ``trust`` has keys of installations whose versions are accepted, besides those in the settings.
     """
-    from tondo.app.models.training import run_here
+    from tondo.app.runs.service.training import run_here
 
     assert request.file is not None
     if not request.file.exists():

@@ -15,10 +15,10 @@ from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.runs import is_open
 from tondo.app.control.specs import CHAMPION
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
-from tondo.app.models.costs import prediction_costs
-from tondo.app.models.run_search import read_condition
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.costs import prediction_costs
+from tondo.app.runs.service.run_search import read_condition
 from tondo.app.times import read_moment, written
 from tondo.training import gallery as registry
 from tondo.training.gallery import AliasMove, Gallery, ModelVersion

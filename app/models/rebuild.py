@@ -14,16 +14,16 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
-from tondo.app.models.compute_usage import metered, unrecorded_file
-from tondo.app.models.model_files import model_file, sent_for
-from tondo.app.models.request import new_run_id
-from tondo.app.models.run import Advance
-from tondo.app.models.trainers import trainer_of
-from tondo.app.models.training_quota import training_slot
-from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.client import control, controlled_gallery, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.loading import load_library, load_model
+from tondo.app.runs.service.compute_usage import metered, unrecorded_file
+from tondo.app.runs.service.model_files import model_file, sent_for
+from tondo.app.runs.service.request import new_run_id
+from tondo.app.runs.service.run import Advance
+from tondo.app.runs.service.trainers import trainer_of
+from tondo.app.runs.service.training_quota import training_slot
+from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.offline.join import local_join
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.offline.training_set import rebuild as rebuild_set

@@ -19,7 +19,6 @@ from tondo.app.models.gallery import lineage as lineage_of
 from tondo.app.models.gallery import search as search_versions
 from tondo.app.models.pruning import plan_pruning, prune
 from tondo.app.models.rebuild import rebuild as rebuild_version
-from tondo.app.models.request import RunRequest, new_run_id
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.data import Type, Written
 from tondo.app.operations.declaring import (
@@ -31,9 +30,10 @@ from tondo.app.operations.declaring import (
     sent_file,
 )
 from tondo.app.operations.permissions import Data, refuse_without, seen, visible
-from tondo.app.operations.sent_code import project_in, refuse_code
 from tondo.app.operations.subjects import families_in
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.request import RunRequest, new_run_id
+from tondo.app.runs.service.sent_code import project_in, refuse_code
 from tondo.app.times import read_as_of, read_duration, read_moment
 from tondo.training.evaluation_page import Costs
 from tondo.training.gallery import ModelVersion

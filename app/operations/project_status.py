@@ -12,11 +12,11 @@ from tondo.app.control.ownership import projects_by_subject
 from tondo.app.errors import TondoError
 from tondo.app.lifecycle.doctor import BROKEN, NOTICE, OK, Finding
 from tondo.app.lifecycle.status import DOWN, JOBS, UP, Row
-from tondo.app.models.request import job_of
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.jobs import open_jobs
+from tondo.app.runs.service.request import job_of
 
 _NOT_RUNNING = (DOWN, "not answering", "-", "0")
 

@@ -22,7 +22,6 @@ from tondo.app.control.resources import DEFINITIONS, Resource, Stored, read_docu
 from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.experiments.policy.arms import has_stopped
-from tondo.app.models.runs import document
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, refuse_without, visible, without_names
 from tondo.app.operations.project_quotas import limited_projects
@@ -38,6 +37,7 @@ from tondo.app.projects.applying import (
     plan_resources,
     undoing,
 )
+from tondo.app.runs.service.runs import document
 from tondo.serving.errors import Forbidden
 
 _WHO = "the control API"

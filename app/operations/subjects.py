@@ -8,9 +8,9 @@ from functools import cache
 from tondo.app.control.kinds import kind_of
 from tondo.app.control.names import VIEW
 from tondo.app.control.resources import Resource
-from tondo.app.models.runs import find_run
 from tondo.app.platform.change_record import MLFLOW
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.runs import find_run
 from tondo.training.gallery import read_reference
 
 Subject = Callable[[Platform, Mapping[str, str]], str]

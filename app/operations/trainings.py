@@ -14,17 +14,17 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.automation.service.backfill import plan_backfill
 from tondo.app.control.resources import Resource
 from tondo.app.errors import Conflict, NotFound, TondoError, usage
-from tondo.app.models import runs, training
-from tondo.app.models.model_files import latest_sent, project_of, sent_to
-from tondo.app.models.request import RunRequest, keep_request, new_run_id
-from tondo.app.models.request import Search as SearchPlan
-from tondo.app.models.training_quota import refuse_over_quota
 from tondo.app.operations.declaring import Advance, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
-from tondo.app.operations.run_ids import allocate_run_id
-from tondo.app.operations.sent_code import project_in, refuse_code
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service import runs, training
+from tondo.app.runs.service.model_files import latest_sent, project_of, sent_to
+from tondo.app.runs.service.request import RunRequest, keep_request, new_run_id
+from tondo.app.runs.service.request import Search as SearchPlan
+from tondo.app.runs.service.run_ids import allocate_run_id
+from tondo.app.runs.service.sent_code import project_in, refuse_code
+from tondo.app.runs.service.training_quota import refuse_over_quota
 from tondo.app.times import read_duration, read_span, written
 from tondo.serving.errors import Forbidden
 from tondo.training.tuning.space import read_space

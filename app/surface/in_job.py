@@ -159,8 +159,8 @@ class JobStore(Remote):
         advance: Advance = no_progress,
     ) -> Result:
         """Trains in this process, once the control API has accepted the request."""
-        from tondo.app.models.request import kept_request
-        from tondo.app.models.training import run_here
+        from tondo.app.runs.service.request import kept_request
+        from tondo.app.runs.service.training import run_here
 
         self._check_home("train", "Train in a separate job: pass --job, or local=False.")
         run = self.start_training(model, {**request, "inJob": True}, project)

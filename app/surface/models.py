@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.errors import NotFound, TondoError, usage
+from tondo.app.runs.commands.training import left_out_text, train_text
 from tondo.app.surface.output import (
     Columns,
     Output,
@@ -28,7 +29,6 @@ from tondo.app.surface.output import (
 from tondo.app.surface.progress import progress
 from tondo.app.surface.session import here, pairs
 from tondo.app.surface.shared_options import reads_files
-from tondo.app.surface.training import left_out_text, train_text
 from tondo.app.times import read_moment, written
 from tondo.features.number_text import score_text
 
@@ -80,7 +80,7 @@ def search(
 
     The newest come first. All conditions must hold.
     """
-    from tondo.app.models.run_search import value_of
+    from tondo.app.runs.service.run_search import value_of
 
     with usage():
         rows = here().search_models(*(conditions or ()), sort=sort, limit=limit, after=after)

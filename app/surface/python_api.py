@@ -24,8 +24,8 @@ from tondo.features.frozen import ByValue
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
-    from tondo.app.models.request import RunRequest
     from tondo.app.operations.declaring import Operation
+    from tondo.app.runs.service.request import RunRequest
     from tondo.features.definitions import FeatureView
     from tondo.features.offline.training_set import TrainingSet
 
@@ -153,8 +153,8 @@ class Store(Installation):
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
         """Starts a run as a Ray job, given the other fields of ``POST /runs``; returns its id."""
-        from tondo.app.models.training import located, start
         from tondo.app.platform.change_record import failure_on_record
+        from tondo.app.runs.service.training import located, start
 
         with failure_on_record(self._platform, "", model, "train"):
             run = self._request(model, request, project)
@@ -163,7 +163,7 @@ class Store(Installation):
 
     def await_training(self, run: str, advance: Advance = no_progress) -> Result:
         """Waits for a run that was started, and returns it. Raises the reason if it failed."""
-        from tondo.app.models.training import follow
+        from tondo.app.runs.service.training import follow
 
         follow(self._platform, run, advance)
         return self._ended(self.run(run))
@@ -172,7 +172,7 @@ class Store(Installation):
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
         """Why ``train`` would train in this process; empty if it starts a Ray job."""
-        from tondo.app.models.training import why_here
+        from tondo.app.runs.service.training import why_here
 
         if request.get("search", {}).get("resume"):
             return ""  # it goes on as it began
@@ -186,9 +186,9 @@ class Store(Installation):
         advance: Advance = no_progress,
     ) -> Result:
         """Trains in this process, given the other fields of ``POST /runs``."""
-        from tondo.app.models.training import run_here
-        from tondo.app.models.training_quota import refuse_over_quota
         from tondo.app.platform.change_record import failure_on_record
+        from tondo.app.runs.service.training import run_here
+        from tondo.app.runs.service.training_quota import refuse_over_quota
 
         with failure_on_record(self._platform, "", model, "train"):
             run = self._request(model, request, project)

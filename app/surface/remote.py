@@ -20,11 +20,11 @@ from tondo.app.control.names import lent_views
 from tondo.app.control.resources import read_document
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.models.batch_predictions import is_lake_table
-from tondo.app.models.request import job_of
 from tondo.app.operations.declaring import ROWS, Operation, Page
 from tondo.app.projects.here import project_here
 from tondo.app.projects.loading import model_files
 from tondo.app.projects.sending import packed
+from tondo.app.runs.service.request import job_of
 from tondo.app.surface.arrow_tables import files_in
 from tondo.app.surface.connection import Connection
 from tondo.app.surface.installation import Installation

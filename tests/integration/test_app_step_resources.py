@@ -9,9 +9,9 @@ import ray
 
 from tests.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput
-from tondo.app.models.apart_steps import ApartSteps
-from tondo.app.models.cluster_fit import check_fit, nodes_of
 from tondo.app.projects.loading import load_model
+from tondo.app.runs.service.apart_steps import ApartSteps
+from tondo.app.runs.service.cluster_fit import check_fit, nodes_of
 from tondo.features import minutes
 from tondo.features.compute_time import counted
 from tondo.features.testing import ManualClock

@@ -10,8 +10,8 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.released_home import unpacked
-from tondo.app.models.costs import cost_of
 from tondo.app.platform.settings import TrainingSettings
+from tondo.app.runs.service.costs import cost_of
 from tondo.features.compute_time import ComputeTime, Meter, count, measured
 
 pytestmark = pytest.mark.usefixtures("no_plots")

@@ -18,9 +18,6 @@ from tondo.app.control.service import apply_arguments
 from tondo.app.control.specs import MonitorSpec, RuleSpec
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.models.request import RunRequest
-from tondo.app.models.served_training import versions_that_read
-from tondo.app.models.training import run_here
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service import served_rows
 from tondo.app.monitoring.service.acting import act, alert_of, record_failure, record_found
@@ -43,6 +40,9 @@ from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.projects.loading import load_path
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.served_training import versions_that_read
+from tondo.app.runs.service.training import run_here
 from tondo.app.store.online import materialize
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.features.durations import days, hours

@@ -20,8 +20,8 @@ from tests.erasure_world import NOON, held
 from tests.made_packages import put
 from tondo.app.control.resources import make
 from tondo.app.models.batch_predictions import predict_rows
-from tondo.app.models.rows import RowSource
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.runs.service.rows import RowSource
 from tondo.app.store.origins import MADE_BY, Origin, record_origin
 from tondo.app.store.retrieval import JoinOptions, create_set
 from tondo.features import Entity, FeatureService, RequestView, col, hours

@@ -22,8 +22,8 @@ from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.operations import resources
 from tondo.app.operations.declaring import Operation, here
 from tondo.app.operations.permissions import refuse_without, without_names
-from tondo.app.operations.run_ids import allocate_run_id
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.runs.service.run_ids import allocate_run_id
 from tondo.app.store.prediction_table import family_table
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.naming import did_you_mean

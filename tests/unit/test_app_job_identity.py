@@ -28,9 +28,6 @@ from tondo.app.control.resources import make
 from tondo.app.control.runs import run_status
 from tondo.app.control.service import ControlService
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
-from tondo.app.models import training
-from tondo.app.models.request import RunRequest
-from tondo.app.models.training_quota import TrainingQuotas, training_slot
 from tondo.app.platform.change_record import recorded_changes
 from tondo.app.platform.client import whoami
 from tondo.app.platform.cluster import Cluster, write_cluster
@@ -38,6 +35,9 @@ from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.jobs import open_user_jobs
 from tondo.app.platform.settings import SUBMITTER_VARIABLE, load_settings
 from tondo.app.platform.submitters import Delegate, job_token, submitter_for, variables_for
+from tondo.app.runs.service import training
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot
 from tondo.app.surface import session
 from tondo.serving.errors import Forbidden, Unauthorized
 

@@ -22,10 +22,10 @@ from tondo.app.api.application import build_app
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
 from tondo.app.lifecycle.audit import changes as audit_log
-from tondo.app.models.request import RunRequest, keep_request
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.submitters import Submitter, variables_for
+from tondo.app.runs.service.request import RunRequest, keep_request
 from tondo.features import BadInput, NotFound
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.models.run import ProgressText
+from tondo.app.runs.service.run import ProgressText
 from tondo.app.surface.progress import Lines, Pace, progress
 from tondo.training.progress import Progress
 

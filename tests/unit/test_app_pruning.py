@@ -17,8 +17,8 @@ from tondo.app.control.catalog import Put
 from tondo.app.control.resources import Status, make
 from tondo.app.control.runs import RUNNING, record, run_status
 from tondo.app.models.pruning import plan_pruning, prune
-from tondo.app.models.run_folder import at_work
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.runs.service.run_folder import at_work
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock

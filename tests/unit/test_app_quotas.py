@@ -16,11 +16,11 @@ from tondo.app.control.plan import plan
 from tondo.app.control.resources import Resource, Stored, make, of_definition
 from tondo.app.control.runs import run_status
 from tondo.app.errors import BadInput, Conflict, DefinitionError
-from tondo.app.models.runs import document
-from tondo.app.models.training_quota import TrainingQuotas, refuse_over_quota
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.operations.reach import Reach, role_for
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.runs.service.runs import document
+from tondo.app.runs.service.training_quota import TrainingQuotas, refuse_over_quota
 from tondo.features.definitions import Source
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock

@@ -23,13 +23,13 @@ from tondo.app.api.application import build_app
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
 from tondo.app.errors import AppError, Unavailable
-from tondo.app.models import training
-from tondo.app.models.model_files import model_file
-from tondo.app.models.request import RunRequest
 from tondo.app.platform import work
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.http import problem
 from tondo.app.platform.work import Desk
+from tondo.app.runs.service import training
+from tondo.app.runs.service.model_files import model_file
+from tondo.app.runs.service.request import RunRequest
 from tondo.app.surface import connection
 from tondo.app.surface import remote as remote_module
 from tondo.app.surface.connection import Connection

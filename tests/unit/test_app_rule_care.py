@@ -17,7 +17,7 @@ from tondo.app.control.resources import Status, make
 from tondo.app.control.runs import run_status
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
-from tondo.app.models.request import RunRequest
+from tondo.app.runs.service.request import RunRequest
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE
 from tondo.training.gallery import Lineage, ModelVersion
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tondo.app.errors import BadInput
-from tondo.app.models.run_search import compare, select, sort
+from tondo.app.runs.service.run_search import compare, select, sort
 
 
 def run(name: str, auc: float | None = None, **parameters: Any) -> dict[str, Any]:

@@ -15,9 +15,12 @@ from tondo.app.control.consequences import TableSize
 from tondo.app.control.documents import status_data
 from tondo.app.control.runs import run_status
 from tondo.app.errors import Cancelled
-from tondo.app.models.model_files import model_file
-from tondo.app.models.request import RunRequest
-from tondo.app.models.run_folder import (
+from tondo.app.platform.client import control
+from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.platform.job_files import read_error
+from tondo.app.runs.service.model_files import model_file
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.run_folder import (
     at_work,
     cancellable,
     commit,
@@ -25,11 +28,8 @@ from tondo.app.models.run_folder import (
     is_at_work,
     settle,
 )
-from tondo.app.models.runs import runs
-from tondo.app.models.training import run_here, why_here
-from tondo.app.platform.client import control
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.job_files import read_error
+from tondo.app.runs.service.runs import runs
+from tondo.app.runs.service.training import run_here, why_here
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 
@@ -87,7 +87,7 @@ def test_a_killed_run_is_not_at_work(tmp_path: Path) -> None:
     """Whatever ends the process, its mark goes with it."""
     program = f"""
 from pathlib import Path
-from tondo.app.models.run_folder import at_work
+from tondo.app.runs.service.run_folder import at_work
 with at_work(Path({str(tmp_path)!r})):
     print("working", flush=True)
     input()

@@ -21,10 +21,10 @@ from tondo.app.control.cron import latest_time, times_after, times_between
 from tondo.app.control.resources import make
 from tondo.app.control.runs import run_status
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.models.request import RunRequest
-from tondo.app.models.training_quota import refuse_over_quota
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_outcomes import Outcome
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.training_quota import refuse_over_quota
 from tondo.app.times import read_moment, written
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock

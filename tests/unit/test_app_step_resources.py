@@ -9,9 +9,9 @@ import pytest
 
 from tests.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput, DefinitionError
-from tondo.app.models.apart_steps import ApartSteps, task_options
-from tondo.app.models.cluster_fit import Node, check_fit
 from tondo.app.projects.loading import load_model
+from tondo.app.runs.service.apart_steps import ApartSteps, task_options
+from tondo.app.runs.service.cluster_fit import Node, check_fit
 from tondo.features import seconds
 from tondo.features.testing import ManualClock
 from tondo.training.canvas import Resources

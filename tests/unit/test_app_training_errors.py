@@ -10,8 +10,8 @@ import pytest
 from tests.conftest import Tondo
 from tests.released_home import unpacked
 from tondo.app.errors import TondoError
-from tondo.app.models.run_folder import interruption
-from tondo.app.models.user_errors import user_errors
+from tondo.app.runs.service.run_folder import interruption
+from tondo.app.runs.service.user_errors import user_errors
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 

@@ -20,11 +20,11 @@ from tondo.app.control.resources import make
 from tondo.app.control.runs import run_status
 from tondo.app.control.specs import QuotaSpec
 from tondo.app.errors import Conflict
-from tondo.app.models.compute_usage import USAGE_FILE, metered, saved_usage, unrecorded_usage
-from tondo.app.models.run_folder import at_work
-from tondo.app.models.training_quota import TrainingQuotas, training_slot
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.runs.service.compute_usage import USAGE_FILE, metered, saved_usage, unrecorded_usage
+from tondo.app.runs.service.run_folder import at_work
+from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot
 from tondo.features.compute_time import ComputeTime, count
 
 FAMILY = "shop.returned"

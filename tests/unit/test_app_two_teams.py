@@ -40,11 +40,11 @@ from tondo.app.api.tracking.entrance import Tracking
 from tondo.app.api.tracking.recording import record_ended
 from tondo.app.errors import TondoError
 from tondo.app.lifecycle.audit import changes as audit_log
-from tondo.app.models import training
 from tondo.app.operations.declaring import is_body
 from tondo.app.operations.tools import TOOLS
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.runs.service import training
 from tondo.app.times import written
 
 OWN = Target(TEAM)

@@ -30,7 +30,7 @@ from tests.unit.test_training_generated_models import (
 )
 from tests.unit.test_training_import_cases import OWN, case_of, refusal, served
 from tests.unit.test_training_output_names import LEVELS, graph
-from tondo.app.models.user_errors import user_errors
+from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.errors import BadInput, TondoError
 from tondo.training import custom_model, steps
 from tondo.training.missing_answers import missing_answer_remarks

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.learnable_flights import flights_frame, flights_model, flights_plan
-from tondo.app.surface.training import train_text
+from tondo.app.runs.commands.training import train_text
 from tondo.features import col
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.testing import ManualClock

@@ -8,9 +8,9 @@ from typing import Any
 
 from tondo.app.control.runs import CANCELLED, FAILED, SUCCEEDED, run_status
 from tondo.app.errors import TondoError
-from tondo.app.models.runs import record_run
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.runs import record_run
 from tondo.features.durations import MILLISECOND
 
 _PHASES = {"FINISHED": SUCCEEDED, "FAILED": FAILED, "KILLED": CANCELLED}

@@ -22,7 +22,7 @@ from tondo.app.control.runs import held_by
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.control.specs import CHAMPION, reference_of
 from tondo.app.errors import Conflict, NotFound
-from tondo.app.models.request import RunRequest
+from tondo.app.runs.service.request import RunRequest
 from tondo.features.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of
 

@@ -9,11 +9,11 @@ from tondo.app.control.cron import times_between
 from tondo.app.control.runs import OPEN
 from tondo.app.control.specs import ScheduleSpec
 from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
-from tondo.app.models.model_files import model_file, own_model
-from tondo.app.models.request import RunRequest, new_run_id
-from tondo.app.models.run import Advance
-from tondo.app.models.training import run_here, submit
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.app.runs.service.request import RunRequest, new_run_id
+from tondo.app.runs.service.run import Advance
+from tondo.app.runs.service.training import run_here, submit
 from tondo.app.times import written
 from tondo.training.splits import RollingSplit
 

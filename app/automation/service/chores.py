@@ -17,10 +17,10 @@ from tondo.app.control.runs import OPEN
 from tondo.app.control.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.deployments.policy.rollout import stage_at
 from tondo.app.experiments.policy.arms import RUNNING, course_of
-from tondo.app.models.run_folder import is_at_work
-from tondo.app.models.runs import without_process
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.jobs import open_jobs
+from tondo.app.runs.service.run_folder import is_at_work
+from tondo.app.runs.service.runs import without_process
 from tondo.features.clock import Clock
 from tondo.features.durations import MINUTE
 

@@ -32,9 +32,9 @@ from tondo.app.control.service import ControlService
 from tondo.app.control.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
 from tondo.app.control.version_facts import facts_of
 from tondo.app.errors import NotFound, TondoError, Unavailable
-from tondo.app.models.request import new_run_id
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, RetrainingPolicy, too_early
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.request import new_run_id
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
 from tondo.training.gallery import ModelVersion, aliases_of, having

@@ -34,10 +34,10 @@ from tondo.app.control.runs import (
 )
 from tondo.app.control.specs import ScheduleSpec
 from tondo.app.errors import TondoError
-from tondo.app.models.model_files import project_of
-from tondo.app.models.request import RunRequest, job_of, new_run_id
-from tondo.app.models.training_quota import TrainingQuotas
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.model_files import project_of
+from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
+from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import read_moment, written
 from tondo.features.plan import resolve
 from tondo.training.gallery import Gallery, read_reference

@@ -10,10 +10,10 @@ from tondo.app.control.catalog import Catalog
 from tondo.app.control.resources import Stored
 from tondo.app.control.retries import backoff
 from tondo.app.control.runs import FAILED, PENDING, ended, failure_detail, record, run_status
-from tondo.app.models.model_files import project_of
-from tondo.app.models.request import RunRequest, job_of, new_run_id
-from tondo.app.models.training_quota import TrainingQuotas
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.model_files import project_of
+from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
+from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.features.durations import HOUR, MINUTE
 
 ATTEMPTS = 6

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Ints
-from tondo.app.models.served_training import request_ids
+from tondo.app.runs.service.served_training import request_ids
 from tondo.app.store.served_log import spine_of
 from tondo.features.dtypes import to_arrow
 from tondo.features.naming import did_you_mean

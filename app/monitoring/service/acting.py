@@ -14,13 +14,13 @@ from tondo.app.alerts.policy.findings import failure_of
 from tondo.app.control.documents import status_data
 from tondo.app.control.resources import Condition, Status
 from tondo.app.control.specs import MonitorSpec
-from tondo.app.models.request import RunRequest, new_run_id
-from tondo.app.models.training import begin
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service.drift import DriftResult, because, check_drift, decide_by
 from tondo.app.platform.client import Control, control
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole
+from tondo.app.runs.service.request import RunRequest, new_run_id
+from tondo.app.runs.service.training import begin
 from tondo.features.errors import is_transient
 
 Train = Callable[[RunRequest], None]

@@ -20,8 +20,6 @@ from tondo.app.control.resources import Stored
 from tondo.app.control.selecting import Home, homes_of, selects
 from tondo.app.control.specs import DRIFT, MonitorSpec, RuleSpec
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.models.model_files import model_file, own_model
-from tondo.app.models.training_quota import TrainingQuotas
 from tondo.app.monitoring.policy.default_monitors import is_own
 from tondo.app.monitoring.policy.retraining import (
     Decision,
@@ -39,6 +37,8 @@ from tondo.app.monitoring.service.segments import reference_rows, segment_histog
 from tondo.app.monitoring.service.served_rows import inputs_seen, served_rows
 from tondo.app.monitoring.service.watched_version import watched_version
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import written
 from tondo.features.algebra.view import micros
 from tondo.features.errors import DamagedData

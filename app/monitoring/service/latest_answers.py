@@ -8,7 +8,7 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
-from tondo.app.models.served_training import request_ids
+from tondo.app.runs.service.served_training import request_ids
 from tondo.app.store.prediction_table import tables_of
 from tondo.app.store.served_log import ANSWERED
 from tondo.app.times import written

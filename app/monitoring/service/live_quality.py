@@ -19,9 +19,9 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.models.model_files import model_file, own_model
-from tondo.app.models.served_training import request_ids
 from tondo.app.platform.compose import Platform
+from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.app.runs.service.served_training import request_ids
 from tondo.app.store.prediction_table import tables_of
 from tondo.app.store.served_log import package_behind, spine_of
 from tondo.app.times import written

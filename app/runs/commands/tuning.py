@@ -8,10 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
-from tondo.app.surface.next_hint import show_next
-from tondo.app.surface.output import Output, OutputOption, aligned, cell, counted, show_one
-from tondo.app.surface.session import pairs
-from tondo.app.surface.training import (
+from tondo.app.runs.commands.training import (
     Family,
     Local,
     Project,
@@ -20,6 +17,9 @@ from tondo.app.surface.training import (
     run_training,
     train_text,
 )
+from tondo.app.surface.next_hint import show_next
+from tondo.app.surface.output import Output, OutputOption, aligned, cell, counted, show_one
+from tondo.app.surface.session import pairs
 
 _SHOWN = 10
 

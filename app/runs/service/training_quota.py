@@ -14,15 +14,15 @@ from tondo.app.control.resources import Resource, Status, Stored
 from tondo.app.control.runs import OPEN, PENDING, SUCCEEDED, UNCHANGED
 from tondo.app.control.specs import QuotaSpec
 from tondo.app.errors import QuotaUsedUp
-from tondo.app.models.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
-from tondo.app.models.costs import run_costs
-from tondo.app.models.request import family_of, job_of
-from tondo.app.models.run_folder import has_exited
-from tondo.app.models.training_slots import Slot, admission_lock, held_slots, holding
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.data_usage import usage_under
 from tondo.app.platform.submitters import current_job
+from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
+from tondo.app.runs.service.costs import run_costs
+from tondo.app.runs.service.request import family_of, job_of
+from tondo.app.runs.service.run_folder import has_exited
+from tondo.app.runs.service.training_slots import Slot, admission_lock, held_slots, holding
 from tondo.features.durations import HOUR, SECOND
 
 _Known = tuple[Sequence[Resource], Mapping[str, str], Mapping[str, Used]]

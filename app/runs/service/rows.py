@@ -12,11 +12,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import BadInput
-from tondo.app.models.model_files import project_of
-from tondo.app.models.served_training import SERVED_AT, served_frame, versions_that_read
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.applying import own_library
+from tondo.app.runs.service.model_files import project_of
+from tondo.app.runs.service.served_training import SERVED_AT, served_frame, versions_that_read
 from tondo.app.store.large_work import join_with
 from tondo.app.store.origins import Origin, record_origin
 from tondo.features.fingerprint import covers

@@ -49,7 +49,7 @@ def list_runs(
     output: OutputOption = Output.table,
 ) -> None:
     """List training runs, the newest first."""
-    from tondo.app.models import run_search
+    from tondo.app.runs.service import run_search
 
     rows = here().runs(model or "", _MOST)
     with usage():
@@ -80,7 +80,7 @@ def compare(
     output: OutputOption = Output.table,
 ) -> None:
     """Compare runs: what differs in parameters, code, data and metrics."""
-    from tondo.app.models import run_search
+    from tondo.app.runs.service import run_search
 
     found = [here().run(name) for name in names]
     data = run_search.compare(found)

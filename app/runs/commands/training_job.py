@@ -1,6 +1,6 @@
 """Trains in a Ray job, whose log looks like the output of ``tondo train``.
 
-``python -m tondo.app.surface.training_job FOLDER`` reads the request in the folder of a run.
+``python -m tondo.app.runs.commands.training_job FOLDER`` reads the request in the folder of a run.
 """
 
 from __future__ import annotations
@@ -11,12 +11,12 @@ from pathlib import Path
 
 from tondo.app.control.names import STORED
 from tondo.app.errors import TondoError
-from tondo.app.models.request import kept_request
-from tondo.app.models.training import run_here
 from tondo.app.platform.compose import open_platform
+from tondo.app.runs.commands.training import train_text
+from tondo.app.runs.service.request import kept_request
+from tondo.app.runs.service.training import run_here
 from tondo.app.surface.output import note, say
 from tondo.app.surface.progress import progress
-from tondo.app.surface.training import train_text
 
 
 def main(folder: Path) -> int:

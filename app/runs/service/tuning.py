@@ -9,12 +9,12 @@ from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import BadInput
-from tondo.app.models.apart_steps import task_options
-from tondo.app.models.request import Search
-from tondo.app.models.trainers import near_trainer
 from tondo.app.platform.cluster import LOOPBACK_ONLY, Cluster, connect, quiet_ray
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.other_nodes import kept_near, without_home
+from tondo.app.runs.service.apart_steps import task_options
+from tondo.app.runs.service.request import Search
+from tondo.app.runs.service.trainers import near_trainer
 from tondo.features.durations import SECOND
 from tondo.training.canvas import CanvasModel, Resources
 from tondo.training.parameters import check_parameters

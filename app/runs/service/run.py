@@ -24,24 +24,24 @@ from tondo.app.control.runs import (
 )
 from tondo.app.control.specs import CHAMPION
 from tondo.app.errors import NotFound, TondoError
-from tondo.app.models import results, run_folder
-from tondo.app.models.apart_steps import ApartSteps
-from tondo.app.models.cluster_fit import check_fit, nodes_of
-from tondo.app.models.compute_usage import USAGE_FILE, Usage, metered
-from tondo.app.models.constant_remarks import model_constant_remarks
-from tondo.app.models.costs import run_costs
-from tondo.app.models.request import RunRequest
-from tondo.app.models.rows import RowSource
-from tondo.app.models.runs import record_run
-from tondo.app.models.signed_columns import checking_signature, in_signed_order
-from tondo.app.models.trainers import importing, near_trainer, noting_unused, trainer_of
-from tondo.app.models.tuning import check_search, searched
-from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.client import Control, controlled_gallery, whoami
 from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result
 from tondo.app.platform.submitters import current_job
+from tondo.app.runs.service import results, run_folder
+from tondo.app.runs.service.apart_steps import ApartSteps
+from tondo.app.runs.service.cluster_fit import check_fit, nodes_of
+from tondo.app.runs.service.compute_usage import USAGE_FILE, Usage, metered
+from tondo.app.runs.service.constant_remarks import model_constant_remarks
+from tondo.app.runs.service.costs import run_costs
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.rows import RowSource
+from tondo.app.runs.service.runs import record_run
+from tondo.app.runs.service.signed_columns import checking_signature, in_signed_order
+from tondo.app.runs.service.trainers import importing, near_trainer, noting_unused, trainer_of
+from tondo.app.runs.service.tuning import check_search, searched
+from tondo.app.runs.service.user_errors import user_errors
 from tondo.app.store.expired_rows import expired_join_remarks
 from tondo.app.store.online import not_online
 from tondo.features.number_text import score_text

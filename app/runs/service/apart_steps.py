@@ -16,14 +16,14 @@ from typing import Any
 
 import orjson
 
-from tondo.app.models.limited_process import run_limited
-from tondo.app.models.trainers import trainer_of
-from tondo.app.models.user_errors import user_errors
 from tondo.app.platform.compose import open_platform
 from tondo.app.platform.home import Home
 from tondo.app.platform.other_nodes import kept_near
 from tondo.app.platform.submitters import inherited_variables
 from tondo.app.projects.loading import load_model
+from tondo.app.runs.service.limited_process import run_limited
+from tondo.app.runs.service.trainers import trainer_of
+from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.compute_time import ComputeTime, count, counted, measured
 from tondo.features.errors import TondoError, Unavailable, is_transient
 from tondo.features.project_folders import import_folders
@@ -86,7 +86,7 @@ class ApartSteps:
             *identity,
             sys.executable,
             "-m",
-            "tondo.app.models.apart_steps",
+            "tondo.app.runs.service.apart_steps",
             str(folder),
         ]
         limits = folder / "log", needed.time_limit, needed.memory

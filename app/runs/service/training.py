@@ -19,21 +19,6 @@ from tondo.app.errors import (
     TondoError,
     Unavailable,
 )
-from tondo.app.models import run_folder
-from tondo.app.models.model_files import latest_sent, model_file, own_model, project_of
-from tondo.app.models.request import (
-    RunRequest,
-    Search,
-    job_of,
-    keep_request,
-    kept_request,
-    new_run_id,
-)
-from tondo.app.models.run import Advance, Run
-from tondo.app.models.runs import record_run
-from tondo.app.models.trainers import as_given
-from tondo.app.models.training_quota import refuse_over_quota, training_slot
-from tondo.app.models.training_slots import admission_lock
 from tondo.app.platform import jobs
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.cluster import in_ray_job
@@ -42,12 +27,27 @@ from tondo.app.platform.job_files import latest_progress, read_error, read_resul
 from tondo.app.platform.submitters import AUTOMATIONS, current_job, submitter_for, variables_for
 from tondo.app.projects.loading import model_files
 from tondo.app.projects.training_settings import read_settings
+from tondo.app.runs.service import run_folder
+from tondo.app.runs.service.model_files import latest_sent, model_file, own_model, project_of
+from tondo.app.runs.service.request import (
+    RunRequest,
+    Search,
+    job_of,
+    keep_request,
+    kept_request,
+    new_run_id,
+)
+from tondo.app.runs.service.run import Advance, Run
+from tondo.app.runs.service.runs import record_run
+from tondo.app.runs.service.trainers import as_given
+from tondo.app.runs.service.training_quota import refuse_over_quota, training_slot
+from tondo.app.runs.service.training_slots import admission_lock
 from tondo.training.canvas import Resources
 from tondo.training.provenance import code_state
 
 _MOST_ROWS_HERE = 1_000_000
 _TRIALS, _RESULT = "search/trials.jsonl", "result.json"
-_JOB = "tondo.app.surface.training_job"
+_JOB = "tondo.app.runs.commands.training_job"
 """What a Ray job runs, so that its log looks like the output of ``tondo train``."""
 
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tondo.app.errors import Cancelled, TondoError
-from tondo.app.models.run_folder import is_interrupt
+from tondo.app.runs.service.run_folder import is_interrupt
 from tondo.features.extras import install_hint
 from tondo.training.errors import TrainingError
 

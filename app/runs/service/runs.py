@@ -23,16 +23,16 @@ from tondo.app.control.runs import (
     message_of,
 )
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.models.compute_usage import USAGE_FILE, saved_usage
-from tondo.app.models.costs import run_costs
 from tondo.app.models.gallery import find_version, main_metrics
-from tondo.app.models.request import job_of
-from tondo.app.models.run_folder import cancelled_by, is_at_work, last_sign, settle
-from tondo.app.models.training_quota import with_usage
 from tondo.app.platform import jobs
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import latest_progress, read_error, read_result
+from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage
+from tondo.app.runs.service.costs import run_costs
+from tondo.app.runs.service.request import job_of
+from tondo.app.runs.service.run_folder import cancelled_by, is_at_work, last_sign, settle
+from tondo.app.runs.service.training_quota import with_usage
 from tondo.app.times import written
 from tondo.features.durations import SECOND
 from tondo.features.naming import did_you_mean
