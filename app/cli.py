@@ -18,6 +18,7 @@ from tondo.app.alerts import commands as alerts
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
+from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
 from tondo.app.platform import entry_point
 from tondo.app.runs.commands import runs, training, tuning
@@ -37,7 +38,6 @@ from tondo.app.surface import (
     llm,
     logs,
     metrics,
-    models,
     resources,
     retrieval,
     signing_in,

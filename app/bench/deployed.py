@@ -15,7 +15,7 @@ from tondo.app.demo.stage import FAMILY, Stage
 from tondo.app.demo.traffic import Background, Body, open_model
 from tondo.app.deployments.service.rollouts import UNDO, order
 from tondo.app.errors import NotFound, Unavailable
-from tondo.app.models.gallery import move_alias
+from tondo.app.models.service.versions import move_alias
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.http import ask_service

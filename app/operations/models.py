@@ -10,15 +10,15 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.models import gallery as models
-from tondo.app.models.batch_predictions import predict_rows as predict_in_batches
-from tondo.app.models.compressing import compress as compress_version
-from tondo.app.models.differences import measure_difference
-from tondo.app.models.exchange import export_version, import_file
-from tondo.app.models.gallery import lineage as lineage_of
-from tondo.app.models.gallery import search as search_versions
-from tondo.app.models.pruning import plan_pruning, prune
-from tondo.app.models.rebuild import rebuild as rebuild_version
+from tondo.app.models.service import versions as models
+from tondo.app.models.service.batch_predictions import predict_rows as predict_in_batches
+from tondo.app.models.service.compressing import compress as compress_version
+from tondo.app.models.service.differences import measure_difference
+from tondo.app.models.service.exchange import export_version, import_file
+from tondo.app.models.service.pruning import plan_pruning, prune
+from tondo.app.models.service.rebuild import rebuild as rebuild_version
+from tondo.app.models.service.versions import lineage as lineage_of
+from tondo.app.models.service.versions import search as search_versions
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.data import Type, Written
 from tondo.app.operations.declaring import (

@@ -19,7 +19,7 @@ from tondo.app.control.definitions import views_in
 from tondo.app.control.names import lent_views
 from tondo.app.control.resources import read_document
 from tondo.app.errors import BadInput, NotFound, Unavailable
-from tondo.app.models.batch_predictions import is_lake_table
+from tondo.app.models.service.batch_predictions import is_lake_table
 from tondo.app.operations.declaring import ROWS, Operation, Page
 from tondo.app.projects.here import project_here
 from tondo.app.projects.loading import model_files

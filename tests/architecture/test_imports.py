@@ -114,7 +114,7 @@ ONLY_HERE_MAY = {
     "app/bench/pipelines": {"joblib", "sklearn"},
     "app/bench/synthetic_topic": {"fastavro"},
     "app/api/tracking/server": {"a2wsgi", "mlflow"},
-    "app/surface/given_model": {"mlflow"},
+    "app/models/service/given_model": {"mlflow"},
     "app/bench/arms/feast_join": {"feast", "pandas"},
     "app/bench/console": {"playwright"},
     "app/bench/": {

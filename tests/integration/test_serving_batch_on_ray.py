@@ -11,7 +11,7 @@ import pytest
 
 from tests.learnable_flights import flights_library, flights_plan
 from tests.unit.test_app_batch_predictions import platform, spine, version
-from tondo.app.models.batch_predictions import predict_rows
+from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.store import large_work

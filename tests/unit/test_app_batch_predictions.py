@@ -18,7 +18,7 @@ from tondo.app.control.resources import make, of_definition
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.lifecycle.audit import changes
 from tondo.app.lifecycle.replica import Loader
-from tondo.app.models.batch_predictions import predict_rows
+from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.platform.table_owners import batch_table

@@ -132,7 +132,7 @@ def test_an_unforeseen_error_is_told_without_a_trace(
 ) -> None:
     """A mistake of ours is one line and a way to see more."""
     # Not a function of this file, which would count as the user's own code.
-    monkeypatch.setattr("tondo.app.models.gallery.rows", Mock(side_effect=KeyError("x")))
+    monkeypatch.setattr("tondo.app.models.service.versions.rows", Mock(side_effect=KeyError("x")))
     with open_platform().gallery_writer("a test") as gallery:
         gallery.create(_draft())
     ran = tondo("models", "list")

@@ -19,7 +19,7 @@ from tests.erasure_teams import apply, source, view
 from tests.erasure_world import NOON, held
 from tests.made_packages import put
 from tondo.app.control.resources import make
-from tondo.app.models.batch_predictions import predict_rows
+from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.rows import RowSource
 from tondo.app.store.origins import MADE_BY, Origin, record_origin

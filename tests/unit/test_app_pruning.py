@@ -16,7 +16,7 @@ from tests.logged import bare, logged
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import Status, make
 from tondo.app.control.runs import RUNNING, record, run_status
-from tondo.app.models.pruning import plan_pruning, prune
+from tondo.app.models.service.pruning import plan_pruning, prune
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.run_folder import at_work
 from tondo.app.store.prediction_table import LakePredictions

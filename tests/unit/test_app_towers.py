@@ -19,8 +19,8 @@ from tondo.app.control.progress import Candidate, Verdict
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.lifecycle.replica import make_replica
-from tondo.app.models.batch_predictions import predict_rows
-from tondo.app.models.compressing import compress
+from tondo.app.models.service.batch_predictions import predict_rows
+from tondo.app.models.service.compressing import compress
 from tondo.app.monitoring.service.served_check import check
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings

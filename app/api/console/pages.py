@@ -30,7 +30,7 @@ from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments.service.page import report_page
 from tondo.app.lifecycle.audit import latest
 from tondo.app.lifecycle.service_levels import ModelLevels, measured, unhealthy
-from tondo.app.models.gallery import find_version, on_record
+from tondo.app.models.service.versions import find_version, on_record
 from tondo.app.operations import features as feature_operations
 from tondo.app.operations import models as model_routes
 from tondo.app.operations import running as operations

@@ -16,7 +16,7 @@ from tondo.app.experiments.policy.statistics import Floats, mean_of
 from tondo.app.experiments.service.comparing import LEAST
 from tondo.app.experiments.service.report import measured, units_by_arm, why_broken
 from tondo.app.experiments.service.study import study_of
-from tondo.app.models.gallery import move_alias
+from tondo.app.models.service.versions import move_alias
 from tondo.app.platform import entry_point
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform

@@ -9,7 +9,7 @@ from typing import Any
 from tondo.app.control.production import held
 from tondo.app.control.resources import Resource
 from tondo.app.deployments.policy.checks import deployed_models, projects_in
-from tondo.app.models.gallery import find_version
+from tondo.app.models.service.versions import find_version
 from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
 from tondo.app.monitoring.service.served_check import latest_check
 from tondo.app.platform.compose import Platform

@@ -7,7 +7,7 @@ from typing import Any
 
 from tondo.app.control.runs import SUCCEEDED
 from tondo.app.errors import BadInput
-from tondo.app.models.gallery import main_metrics
+from tondo.app.models.service.versions import main_metrics
 from tondo.app.platform.compose import Platform
 from tondo.features.serial import canonical
 from tondo.training.caching.keys import definition_data, frame_digest, seen_by

@@ -23,7 +23,7 @@ from tondo.app.control.runs import (
     message_of,
 )
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.models.gallery import find_version, main_metrics
+from tondo.app.models.service.versions import find_version, main_metrics
 from tondo.app.platform import jobs
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 
 from tondo.app import operations
 from tondo.app.errors import BadInput
-from tondo.app.surface.given_model import model_file
+from tondo.app.models.service.given_model import model_file
 from tondo.app.surface.installation.arguments import (
     Length,
     Moment,

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from tondo.app.errors import BadInput
-from tondo.app.models.rebuild import recorded_run
+from tondo.app.models.service.rebuild import recorded_run
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.run import Advance
 from tondo.app.runs.service.trainers import near_trainer

@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.errors import BadInput
-from tondo.app.models.rebuild import RecordedRun, recorded_run, training_again
+from tondo.app.models.service.rebuild import RecordedRun, recorded_run, training_again
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.request import RunRequest, new_run_id
