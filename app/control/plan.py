@@ -14,7 +14,6 @@ from tondo.app.control.default_slo import with_default_slo
 from tondo.app.control.definitions import library_of
 from tondo.app.control.dependents import dependents_of, needs_of
 from tondo.app.control.feature_warnings import feature_warnings
-from tondo.app.control.limits import check_limits, check_tiers, over
 from tondo.app.control.namespaces import STREAM, TABLE, names_of
 from tondo.app.control.replaced_sources import retention_warnings, successor_warnings
 from tondo.app.control.resources import Resource, Stored
@@ -29,6 +28,7 @@ from tondo.app.deployments.policy.checks import (
 from tondo.app.errors import DefinitionError
 from tondo.app.experiments.policy.arms import has_stopped
 from tondo.app.monitoring.policy.default_monitors import is_own
+from tondo.app.quotas.policy.resources import check_limits, check_tiers, over
 from tondo.features.library import Library
 
 CREATE, MEANING, TEXT, UNCHANGED, DELETE = "create", "meaning", "text", "unchanged", "delete"

@@ -15,7 +15,6 @@ from tondo.app.control.catalog import Catalog, Delete, Put
 from tondo.app.control.consequences import TableSize
 from tondo.app.control.dependents import dependents_of
 from tondo.app.control.documents import document_of, resource_data, resource_from, status_from
-from tondo.app.control.limits import check_tiers
 from tondo.app.control.others_changes import plan_in, refuse_overtaken
 from tondo.app.control.plan import Plan
 from tondo.app.control.progress import progress_of, status_of
@@ -33,6 +32,7 @@ from tondo.app.experiments.policy.arms import (
     stopped,
 )
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, WATCHING
+from tondo.app.quotas.policy.resources import check_tiers
 from tondo.features.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data
 

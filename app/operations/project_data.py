@@ -14,7 +14,7 @@ from tondo.app.operations.permissions import of_caller
 from tondo.app.operations.reach import Reach
 from tondo.app.operations.subjects import families_in
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import TABLE_PROJECT
+from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.app.store.origins import MADE_BY, projects_that_made
 from tondo.app.store.prediction_table import family_table
 from tondo.app.store.retrieval import find_set

@@ -14,7 +14,7 @@ from tondo.app.control.namespaces import candidates, prefix_for, prefix_of, with
 from tondo.app.control.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import TABLE_PROJECT
+from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.features.sources import DEAD_LETTERS
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import counted_snapshots
 from tondo.app.platform.job_records import clear_record
+from tondo.app.quotas.service.data_usage import counted_snapshots
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.app.store.row_retention import RowRetention
 from tondo.app.times import written

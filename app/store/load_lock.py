@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 
 from tondo.app.platform.compose import Platform
-from tondo.app.store.storage_quota import StorageQuota
+from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.sources import Source
 
 

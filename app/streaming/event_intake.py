@@ -11,11 +11,11 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from tondo.app.control.data_quotas import Addition
 from tondo.app.control.resources import Stored
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.platform.compose import Platform, platform_at
-from tondo.app.streaming.event_quota import EventQuotas
+from tondo.app.quotas.policy.data import Addition
+from tondo.app.quotas.service.events import EventQuotas
 from tondo.app.streaming.event_sources import check_no_topic, check_streamed
 from tondo.app.streaming.processors import node_id, streamed_source
 from tondo.features.reading.column import Remarks

@@ -20,8 +20,13 @@ from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.resources import make, of_definition
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import TABLE_PROJECT, UsageMeter, counted_snapshots, usage_under
 from tondo.app.platform.settings import load_settings
+from tondo.app.quotas.service.data_usage import (
+    TABLE_PROJECT,
+    UsageMeter,
+    counted_snapshots,
+    usage_under,
+)
 from tondo.app.store.features import put_in
 from tondo.app.streaming.event_intake import EventIntake
 from tondo.app.streaming.processors import processors_here

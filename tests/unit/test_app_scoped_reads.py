@@ -34,7 +34,7 @@ from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import SUBJECTS
 from tondo.app.platform.change_record import put_on_record
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import TABLE_PROJECT
+from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import NotFound

@@ -13,7 +13,7 @@ from tondo.app.errors import Conflict
 from tondo.app.operations import resources
 from tondo.app.operations.declaring import here
 from tondo.app.platform.compose import open_platform
-from tondo.app.platform.data_usage import TABLE_PROJECT
+from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.features import Entity, FeatureService, FeatureView, count
 from tondo.features.offline.lake import TableSpec
 

@@ -15,13 +15,13 @@ from tests.released_home import unpacked
 from tondo.app.access.roles import Identity, caller
 from tondo.app.control.catalog import Put
 from tondo.app.control.documents import status_data
-from tondo.app.control.quotas import Used, spent
 from tondo.app.control.resources import make
 from tondo.app.control.runs import run_status
 from tondo.app.control.specs import QuotaSpec
 from tondo.app.errors import Conflict
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.quotas.policy.usage import Used, spent
 from tondo.app.runs.service.compute_usage import USAGE_FILE, metered, saved_usage, unrecorded_usage
 from tondo.app.runs.service.run_folder import at_work
 from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot

@@ -14,9 +14,9 @@ from secrets import token_hex
 
 import orjson
 
-from tondo.app.control.quotas import WINDOW
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole
+from tondo.app.quotas.policy.usage import WINDOW
 from tondo.features.compute_time import ComputeTime, Meter
 
 USAGE_FILE = "compute.json"

@@ -9,15 +9,15 @@ from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.quotas import WINDOW, Used, deployments_of, quotas_of, spent, used
 from tondo.app.control.resources import Resource, Status, Stored
 from tondo.app.control.runs import OPEN, PENDING, SUCCEEDED, UNCHANGED
 from tondo.app.control.specs import QuotaSpec
 from tondo.app.errors import QuotaUsedUp
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import usage_under
 from tondo.app.platform.submitters import current_job
+from tondo.app.quotas.policy.usage import WINDOW, Used, deployments_of, quotas_of, spent, used
+from tondo.app.quotas.service.data_usage import usage_under
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import family_of, job_of

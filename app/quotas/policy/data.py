@@ -6,9 +6,9 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from tondo.app.control.quotas import quotas_of
 from tondo.app.control.resources import Resource
 from tondo.app.control.specs import QuotaSpec
+from tondo.app.quotas.policy.usage import quotas_of
 from tondo.features.durations import DAY, MINUTE, SECOND
 
 GB = 1_000_000_000

@@ -16,10 +16,10 @@ import orjson
 
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.chains import homes_of_logs
-from tondo.app.control.data_quotas import GB, DataUsage, data_quotas_of
 from tondo.app.control.resources import Resource
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.footprints import Footprints
+from tondo.app.quotas.policy.data import GB, DataUsage, data_quotas_of
+from tondo.app.quotas.service.footprints import Footprints
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.footprint import Footprint, loads
 from tondo.features.offline.lake import MARK

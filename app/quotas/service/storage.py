@@ -11,10 +11,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.app.control.data_quotas import Addition, DataQuotas, data_quotas_of, refusal_of
 from tondo.app.errors import QuotaUsedUp
 from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import UsageMeter
+from tondo.app.quotas.policy.data import Addition, DataQuotas, data_quotas_of, refusal_of
+from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.durations import SECOND
 from tondo.features.offline.ingest import Range, Screen, open_intake
 from tondo.features.offline.known_rows import known_rows

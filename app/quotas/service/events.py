@@ -12,7 +12,9 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.data_quotas import (
+from tondo.app.errors import QuotaUsedUp, TondoError, Unavailable
+from tondo.app.platform.compose import Platform
+from tondo.app.quotas.policy.data import (
     Addition,
     DataQuotas,
     DataUsage,
@@ -20,9 +22,7 @@ from tondo.app.control.data_quotas import (
     data_quotas_of,
     refusal_of,
 )
-from tondo.app.errors import QuotaUsedUp, TondoError, Unavailable
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.data_usage import UsageMeter
+from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.durations import MINUTE, SECOND
 from tondo.serving.errors import OverQuota, TooLargeForQuota
 

@@ -1,0 +1,1 @@
+"""Limits on the resources, data and training time of projects."""
