@@ -19,7 +19,7 @@ from tondo.app.monitoring.service.served_check import record_of
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, visible, visible_families
 from tondo.app.operations.subjects import homes_in
-from tondo.app.streaming.overview import dead_letters, streams
+from tondo.app.streams.service.overview import dead_letters, streams
 from tondo.app.times import written
 from tondo.features.sources import Source
 

@@ -21,7 +21,7 @@ from tondo.app.control.catalog import Put
 from tondo.app.control.resources import of_definition
 from tondo.app.platform.compose import Platform
 from tondo.app.store.prediction_table import LakePredictions
-from tondo.app.streaming.event_intake import EventIntake
+from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.times import written
 from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake

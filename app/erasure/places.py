@@ -28,7 +28,7 @@ from tondo.app.erasure.scope import Scope, online_views
 from tondo.app.erasure.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
 from tondo.app.store.prediction_table import LakePredictions
-from tondo.app.streaming.processors import checkpoint_folder
+from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.offline.ingest import REPLACED
 from tondo.features.offline.lake import OFFSET, PARTITION, Erased, Lake, Matcher
 from tondo.features.offline.training_set import (

@@ -62,8 +62,8 @@ from tondo.app.store.online import prediction_writers
 from tondo.app.store.outage_snapshots import is_due
 from tondo.app.store.prediction_table import LakePredictions
 from tondo.app.store.published_tables import PublishedTables
-from tondo.app.streaming.event_intake import EventWriter
-from tondo.app.streaming.workers import StreamWorkers, hand_over, working_nodes
+from tondo.app.streams.service.event_intake import EventWriter
+from tondo.app.streams.service.workers import StreamWorkers, hand_over, working_nodes
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.materialize import view_id

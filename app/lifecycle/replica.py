@@ -18,7 +18,7 @@ from tondo.app.lifecycle.replica_refusals import send_refusals
 from tondo.app.platform.cluster import NAMESPACE
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.settings import Settings
-from tondo.app.streaming.event_sources import CheckedEvents
+from tondo.app.streams.service.event_sources import CheckedEvents
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError

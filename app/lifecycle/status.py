@@ -134,7 +134,7 @@ def _query(platform: Platform, cluster: Cluster) -> Live:
     from tondo.actors.control.loop import NAME
     from tondo.app.control.plane import STREAM
     from tondo.app.platform.jobs import running_jobs
-    from tondo.app.streaming.workers import worker_health
+    from tondo.app.streams.service.workers import worker_health
     from tondo.serving.on_ray import app_name, own_replicas
 
     ray = connect(cluster)

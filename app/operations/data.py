@@ -24,7 +24,7 @@ from tondo.app.platform.compose import Platform
 from tondo.app.store import online, outage_snapshots, retrieval, statistics
 from tondo.app.store.features import given_row, put_in, request_row
 from tondo.app.store.previews import preview_file
-from tondo.app.streaming import topic_commands
+from tondo.app.streams.service import topics
 from tondo.app.times import read_as_of, read_duration, read_moment, read_span
 from tondo.features.library import Library
 from tondo.features.offline.dated_spine import Dates
@@ -249,13 +249,13 @@ def materialize(platform: Platform, view: str, request: Until, advance: Advance)
 def replay_topic(platform: Platform, source: str, advance: Advance) -> Data:
     """Turns the dead letters of a topic into events, if they now fit."""
     advance("replay", 0, 1)
-    return topic_commands.replay(platform, source)
+    return topics.replay(platform, source)
 
 
 @operation("POST", "/sources/{source}/resume", Role.DEVELOPER, noted="Source")
 def resume_topic(platform: Platform, source: str, start: str = "") -> Data:
     """Continues reading a topic that has stopped."""
-    return topic_commands.resume(platform, source, start)
+    return topics.resume(platform, source, start)
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)

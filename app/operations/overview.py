@@ -10,7 +10,7 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, visible
 from tondo.app.operations.running import alerts
 from tondo.app.platform.compose import Platform
-from tondo.app.streaming.overview import partitions
+from tondo.app.streams.service.overview import partitions
 from tondo.app.times import written
 
 _WAITING = ("Degraded", "Inconclusive", "Paused", "RolledBack")

@@ -21,7 +21,7 @@ from tondo.app.platform.cluster import Cluster, actor_names, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.store.expired_rows import expired_view_remarks
 from tondo.app.store.old_data import old_data_remarks
-from tondo.app.streaming.processors import processors_here, running_actor
+from tondo.app.streams.service.processors import processors_here, running_actor
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
 from tondo.features.offline.join import read_snapshots

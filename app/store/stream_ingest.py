@@ -17,8 +17,8 @@ from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.store.online import answered
-from tondo.app.streaming.event_sources import check_no_topic
-from tondo.app.streaming.processors import processors_here, running_actor
+from tondo.app.streams.service.event_sources import check_no_topic
+from tondo.app.streams.service.processors import processors_here, running_actor
 from tondo.features.offline.ingest import BROKEN, REASON, dead_letter_name, open_rows
 from tondo.features.offline.known_rows import known_rows
 from tondo.features.offline.lake import Lake, source_table

@@ -10,7 +10,8 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.errors import usage
-from tondo.app.surface import discovery, preview, topics
+from tondo.app.streams import commands as topics
+from tondo.app.surface import discovery, preview
 from tondo.app.surface.discovery import ProjectOption
 from tondo.app.surface.load_remarks import left_out_remarks
 from tondo.app.surface.next_hint import show_next

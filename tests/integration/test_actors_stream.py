@@ -21,8 +21,8 @@ from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.store.online import get_online, materialize
-from tondo.app.streaming.event_intake import EventWriter
-from tondo.app.streaming.processors import node_id, start_worker
+from tondo.app.streams.service.event_intake import EventWriter
+from tondo.app.streams.service.processors import node_id, start_worker
 from tondo.features import FeatureView, col, count
 from tondo.features.durations import HOUR
 from tondo.features.keys import key_bytes

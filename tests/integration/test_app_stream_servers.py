@@ -16,7 +16,7 @@ from tondo.app.errors import Conflict, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.store.stream_ingest import ingest_stream
-from tondo.app.streaming.event_intake import EventIntake
+from tondo.app.streams.service.event_intake import EventIntake
 from tondo.features import Source
 
 TAPS = Source("taps", table="lake.taps", stream="taps", event_time="at", available_at="known",

@@ -235,8 +235,8 @@ class FakeTopic:
 
 def consume_topic(source_name: str, size: int) -> dict[str, int]:
     """Reads a source's topic to its end, and processes the new events."""
-    feeds = import_module("tondo.app.streaming.feeds")
-    from tondo.app.streaming.processors import processors_here
+    feeds = import_module("tondo.app.streams.service.feeds")
+    from tondo.app.streams.service.processors import processors_here
 
     platform, topic = open_platform(), FakeTopic(size)
     (source,) = (each for each in platform.library().sources() if each.name == source_name)

@@ -28,8 +28,8 @@ from tondo.app.quotas.service.data_usage import (
     usage_under,
 )
 from tondo.app.store.features import put_in
-from tondo.app.streaming.event_intake import EventIntake
-from tondo.app.streaming.processors import processors_here
+from tondo.app.streams.service.event_intake import EventIntake
+from tondo.app.streams.service.processors import processors_here
 from tondo.features import Expect, Source, col
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.offline.iceberg import IcebergLake

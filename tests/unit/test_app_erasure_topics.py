@@ -16,8 +16,8 @@ from tondo.app.api.erasing import erase
 from tondo.app.erasure.job import subject_of
 from tondo.app.erasure.raw_messages import in_stored_messages
 from tondo.app.platform.compose import platform_at
-from tondo.app.streaming import feeds
-from tondo.app.streaming.processors import processors_here
+from tondo.app.streams.service import feeds
+from tondo.app.streams.service.processors import processors_here
 from tondo.features import Entity
 from tondo.features.stream.topics.conversion import Message
 from tondo.features.subject import Subject

@@ -15,7 +15,7 @@ from tondo.app.control.resources import of_definition
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.streaming.event_intake import EventIntake
+from tondo.app.streams.service.event_intake import EventIntake
 from tondo.features import Source
 from tondo.features.stream.intake import partitions_of
 

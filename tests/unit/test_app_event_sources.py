@@ -14,7 +14,7 @@ from tondo.app.control.resources import of_definition
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.streaming.event_sources import CheckedEvents
+from tondo.app.streams.service.event_sources import CheckedEvents
 from tondo.features import Source
 from tondo.serving.web.problem import status_of
 

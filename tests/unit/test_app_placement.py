@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.control.placement import crowded, emptiest
 from tondo.app.control.reconcile import Desired, Observed, StartActor, StopActor, reconcile
 from tondo.app.errors import Conflict
 from tondo.app.lifecycle.up import check_nodes
 from tondo.app.platform.settings import load_settings
+from tondo.app.streams.policy.placement import crowded, emptiest
 
 NODES = st.sets(st.sampled_from("abcde"), min_size=1)
 PLACES = st.dictionaries(st.integers(0, 30).map("w{}".format), st.sampled_from("abcde"))

@@ -19,7 +19,7 @@ from tondo.app.platform.settings import load_settings
 from tondo.app.store.online import get_online
 from tondo.app.store.online import materialize as bring_online
 from tondo.app.store.stream_ingest import ingest_stream
-from tondo.app.streaming.processors import streamed_source
+from tondo.app.streams.service.processors import streamed_source
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, days
 from tondo.features import sum as total
 from tondo.features.keys import key_bytes

@@ -16,7 +16,7 @@ from tondo.app.control.plane import stream_actors
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE
 from tondo.app.store.published_tables import PublishedTables
-from tondo.app.streaming.workers import running_workers, worker_health
+from tondo.app.streams.service.workers import running_workers, worker_health
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.errors import FeatureError
 from tondo.features.sources import Source

@@ -43,7 +43,7 @@ from tondo.app.operations.trainings import list_runs
 from tondo.app.platform.compose import Platform
 from tondo.app.slo.policy.service_levels import RECENT, percent
 from tondo.app.slo.service.ledger import LevelLedger
-from tondo.app.streaming.overview import dead_letters
+from tondo.app.streams.service.overview import dead_letters
 from tondo.features.sources import Source
 from tondo.training.evaluation_page.charts import Chart
 from tondo.training.splits import ENDS

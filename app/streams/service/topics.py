@@ -9,7 +9,7 @@ from tondo.app.control.plane import stream_actors
 from tondo.app.errors import BadInput, Conflict, Unavailable
 from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
-from tondo.app.streaming.processors import running_actor
+from tondo.app.streams.service.processors import running_actor
 from tondo.features.sources import Source
 
 

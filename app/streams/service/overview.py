@@ -90,7 +90,7 @@ def _health(platform: Platform, sources: Sequence[Source]) -> Mapping[str, Any]:
     if not sources or cluster is None or not cluster.alive():
         return {}
     connect(cluster)  # before the import: Ray reads its settings when it is imported
-    from tondo.app.streaming.workers import worker_health
+    from tondo.app.streams.service.workers import worker_health
 
     names = [name for source in sources for name in stream_actors(source)]
     return worker_health(names, _ANSWER_SECONDS)

@@ -16,8 +16,8 @@ from tondo.app.errors import Conflict, Unavailable
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.quotas.policy.data import Addition
 from tondo.app.quotas.service.events import EventQuotas
-from tondo.app.streaming.event_sources import check_no_topic, check_streamed
-from tondo.app.streaming.processors import node_id, streamed_source
+from tondo.app.streams.service.event_sources import check_no_topic, check_streamed
+from tondo.app.streams.service.processors import node_id, streamed_source
 from tondo.features.reading.column import Remarks
 from tondo.features.sources import Source
 from tondo.features.stream.intake import placed_rows
@@ -168,7 +168,7 @@ class EventWriter(EventIntake):
         with working_on(ids):
             if self._traces is None or "traceparent" not in ids:
                 return super().push(source, body, lines)
-            from tondo.app.streaming.workers import follow
+            from tondo.app.streams.service.workers import follow
 
             with self._traces.span("append", {"tondo.source": source}, ids["traceparent"]):
                 answer = super().push(source, body, lines)

@@ -20,7 +20,7 @@ from tondo.app.platform.client import ActorControl
 from tondo.app.platform.cluster import NAMESPACE
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.settings import lacking_for_nodes
-from tondo.app.streaming.feeds import open_only_feed
+from tondo.app.streams.service.feeds import open_only_feed
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean

@@ -1,0 +1,1 @@
+"""Streams: event intake, stream workers and Kafka topics."""
