@@ -15,6 +15,7 @@ import typer
 
 from tondo import __version__
 from tondo.app.alerts import commands as alerts
+from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
@@ -30,16 +31,13 @@ from tondo.app.surface import (
     capacity,
     console,
     demo,
-    features,
     keys,
     kubernetes,
-    lake,
     lifecycle,
     llm,
     logs,
     metrics,
     resources,
-    retrieval,
     signing_in,
     slo,
     starting,

@@ -15,9 +15,9 @@ from tests.logged import bare, kept
 from tondo.app.cli import run
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.resources import Resource, make, of_definition
+from tondo.app.data.service import statistics
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.platform.compose import Platform
-from tondo.app.store import statistics
-from tondo.app.store.prediction_table import LakePredictions
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.offline.training_set import build_training_set
 from tondo.features.online.materialize import materialize

@@ -19,8 +19,8 @@ from tondo.app.bench.synthetic_features import flights_plan, request_rows
 from tondo.app.bench.synthetic_payments import SEED, SOURCE, Payments
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import of_definition
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.platform.compose import Platform
-from tondo.app.store.prediction_table import LakePredictions
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.times import written
 from tondo.features.clock import SystemClock

@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from tondo.app.control.resources import Stored
+from tondo.app.data.service import online as online_jobs
 from tondo.app.demo.replay import first_requests, next_period
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import DEPLOYMENT, FAMILY, SERVICE, Period, Stage, clock_text
 from tondo.app.demo.traffic import Answer, open_model
 from tondo.app.errors import Unavailable
-from tondo.app.store import online as online_jobs
 from tondo.features.plan import resolve
 
 _STEADY_S, _POLL_S = 120.0, 0.25

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from tondo.app.data.service import online as online_jobs
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import SERVICE, Stage
 from tondo.app.monitoring.service import served_check
-from tondo.app.store import online as online_jobs
 
 
 @dataclass(frozen=True, slots=True)

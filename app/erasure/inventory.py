@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from tondo.app.control.resources import DEFINITIONS, Resource, Stored
+from tondo.app.data.service.origins import Origin, marked_origins
 from tondo.app.errors import TondoError
 from tondo.app.platform.compose import Platform
 from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.app.runs.service.request import family_of
-from tondo.app.store.origins import Origin, marked_origins
 from tondo.features.definitions import (
     Definition,
     Entity,

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from tondo.app.data.service.ingest import typed_value
 from tondo.app.erasure import places
 from tondo.app.erasure.audit import failures_recorded
 from tondo.app.erasure.former_homes import former_homes
@@ -29,7 +30,6 @@ from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.changes import FAILED
 from tondo.app.platform.client import whoami
 from tondo.app.platform.compose import Platform
-from tondo.app.store.features import typed_value
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.subject import Subject

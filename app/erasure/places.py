@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.backup.standby import Standby, is_kept
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure import feature_values
 from tondo.app.erasure.copies import SERVED
 from tondo.app.erasure.keyless_rows import keyless_rows
@@ -27,7 +28,6 @@ from tondo.app.erasure.raw_messages import in_stored_messages
 from tondo.app.erasure.scope import Scope, online_views
 from tondo.app.erasure.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
-from tondo.app.store.prediction_table import LakePredictions
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.offline.ingest import REPLACED
 from tondo.features.offline.lake import OFFSET, PARTITION, Erased, Lake, Matcher

@@ -11,6 +11,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from tondo.app.data.service.prediction_table import family_table
+from tondo.app.data.service.served_log import plans_behind
 from tondo.app.erasure import feature_values
 from tondo.app.erasure.audit import record_attempt
 from tondo.app.erasure.copies import Copies, Copy
@@ -21,8 +23,6 @@ from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.platform.change_record import mark_recorded
 from tondo.app.platform.changes import REFUSED
 from tondo.app.platform.compose import Platform
-from tondo.app.store.prediction_table import family_table
-from tondo.app.store.served_log import plans_behind
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.training_set import RECORD, load_training_set

@@ -94,7 +94,7 @@ def _predictions(
 ) -> Iterator[tuple[float, Data]]:
     """The rows of a request in the prediction log."""
     # Workers that look for lines on other nodes do not need these.
-    from tondo.app.store.served_log import rows_of_request
+    from tondo.app.data.service.served_log import rows_of_request
     from tondo.training.package.answer import PREDICTION
 
     if not platform.has_lake:

@@ -15,10 +15,10 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.resources import Resource
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
+from tondo.app.data.service.online import not_online
+from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import NotFound
 from tondo.app.platform.compose import Platform
-from tondo.app.store.online import not_online
-from tondo.app.store.retrieval import find_set
 from tondo.features.dtypes import DType, to_arrow
 from tondo.features.library import Library
 from tondo.features.plan import resolve

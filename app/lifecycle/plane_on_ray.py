@@ -38,6 +38,10 @@ from tondo.app.backup.standby import Standby, at_home, is_kept
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
 from tondo.app.control.progress import Replica, Slot
+from tondo.app.data.service.online import prediction_writers
+from tondo.app.data.service.outage_snapshots import is_due
+from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.data.service.published_tables import PublishedTables
 from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.deployments.service.validation import PackageValidator
@@ -58,10 +62,6 @@ from tondo.app.runs.service.training import begin_once, start
 from tondo.app.slo.policy.service_levels import WINDOW, is_spent
 from tondo.app.slo.service.front_doors import FrontDoors, counts_at_front_door, publish_saved_state
 from tondo.app.slo.service.ledger import LevelLedger
-from tondo.app.store.online import prediction_writers
-from tondo.app.store.outage_snapshots import is_due
-from tondo.app.store.prediction_table import LakePredictions
-from tondo.app.store.published_tables import PublishedTables
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.workers import StreamWorkers, hand_over, working_nodes
 from tondo.features.durations import HOUR, MINUTE, SECOND

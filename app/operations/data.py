@@ -13,17 +13,17 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.definitions import library_of
 from tondo.app.control.dependents import needs_of
 from tondo.app.control.resources import DEFINITIONS, of_definition
+from tondo.app.data.service import online, outage_snapshots, retrieval, statistics
+from tondo.app.data.service.ingest import given_row, put_in, request_row
+from tondo.app.data.service.previews import preview_file
+from tondo.app.data.service.visibility import mark_set, visible_set
 from tondo.app.errors import BadInput, NotFound, Usage, usage
 from tondo.app.monitoring.service import served_check
 from tondo.app.operations.declaring import Advance, NewFile, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, hidden_as, of_caller, refuse_without, seen
-from tondo.app.operations.project_data import mark_set, visible_set
 from tondo.app.operations.reach import Reach
 from tondo.app.operations.resources import wanted_resources
 from tondo.app.platform.compose import Platform
-from tondo.app.store import online, outage_snapshots, retrieval, statistics
-from tondo.app.store.features import given_row, put_in, request_row
-from tondo.app.store.previews import preview_file
 from tondo.app.streams.service import topics
 from tondo.app.times import read_as_of, read_duration, read_moment, read_span
 from tondo.features.library import Library

@@ -8,6 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.data.service.statistics import described
 from tondo.app.discovery.describe import describe as describe_in
 from tondo.app.discovery.discovery import applied_features, search_in
 from tondo.app.discovery.graph import addresses_of
@@ -17,7 +18,6 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, not_found, of_caller
 from tondo.app.operations.subjects import homes_in
 from tondo.app.platform.compose import Platform
-from tondo.app.store.statistics import described
 
 _ABOUT = ("ref", "view", "service", "column", "model", "source")
 """Which field of a description names the thing; a description may have several."""

@@ -9,16 +9,16 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.names import TABLE
+from tondo.app.data.service import lake, retrieval
+from tondo.app.data.service.published_tables import PublishedTables
+from tondo.app.data.service.visibility import table_filter, visible_set, visible_sets
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.operations.data import Definitions, library_for
 from tondo.app.operations.declaring import Advance, Scope, operation
 from tondo.app.operations.permissions import Data, of_caller
-from tondo.app.operations.project_data import table_filter, visible_set, visible_sets
 from tondo.app.operations.subjects import SLASH
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.table_owners import batch_table
-from tondo.app.store import lake, retrieval
-from tondo.app.store.published_tables import PublishedTables
 
 
 class Maintenance(BaseModel):

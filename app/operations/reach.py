@@ -19,8 +19,8 @@ from tondo.app.control.resources import Resource
 from tondo.app.control.selecting import is_pattern
 from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.control.visibility import Visibility
+from tondo.app.data.service.prediction_table import family_table
 from tondo.app.operations.subjects import home_of
-from tondo.app.store.prediction_table import family_table
 from tondo.features.sources import DEAD_LETTERS, Source
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
 

@@ -17,6 +17,7 @@ from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.control.chains import chains_in
 from tondo.app.control.kinds import kind_of
 from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
+from tondo.app.data.service.online import old_data_in
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
@@ -41,7 +42,6 @@ from tondo.app.operations.permissions import (
 from tondo.app.operations.subjects import families_in, home_of, homes_in
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.http import ask_service
-from tondo.app.store.online import old_data_in
 from tondo.app.times import read_duration, read_length, read_moment
 
 

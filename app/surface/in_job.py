@@ -135,7 +135,7 @@ class JobStore(Remote):
 
     def create_set(self, rows: Any, features: Any, **options: Any) -> TrainingSet:
         """Joins rows into a stored training set, as ``make_set`` does, and opens it."""
-        from tondo.app.store.retrieval import find_set
+        from tondo.app.data.service.retrieval import find_set
 
         self._check_home("open a training set", "Use make_set(), or join() for the rows.")
         id = self.make_set(rows, features, **options)["id"]

@@ -112,7 +112,7 @@ class Store(Installation):
 
         Find the set later with ``load_training_set`` or ``sets``.
         """
-        from tondo.app.store.retrieval import find_set
+        from tondo.app.data.service.retrieval import find_set
 
         return find_set(self._platform, self.make_set(rows, features, **options)["id"])
 

@@ -17,10 +17,10 @@ from tondo.actors.online.event_writer import start_event_writer
 from tondo.app.control.catalog import Put
 from tondo.app.control.plane import stream_actor
 from tondo.app.control.resources import of_definition
+from tondo.app.data.service.online import get_online, materialize
 from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.store.online import get_online, materialize
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.processors import node_id, start_worker
 from tondo.features import FeatureView, col, count

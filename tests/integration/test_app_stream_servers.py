@@ -12,10 +12,10 @@ import redis
 from tests.servers.redis import redis_server
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import of_definition
+from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.store.stream_ingest import ingest_stream
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.features import Source
 

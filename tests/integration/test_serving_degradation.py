@@ -21,11 +21,11 @@ from tests.unit.conftest import Exporter
 from tests.unit.test_app_online_jobs import PAIR, SOURCE, VIEW, nothing
 from tondo.app.control.plan import plan as plan_of
 from tondo.app.control.resources import make, of_definition
+from tondo.app.data.service.online import materialize
+from tondo.app.data.service.outage_snapshots import is_due, take
 from tondo.app.erasure.job import erase, subject_of
 from tondo.app.lifecycle.replica import make_replica
 from tondo.app.platform.compose import Platform
-from tondo.app.store.online import materialize
-from tondo.app.store.outage_snapshots import is_due, take
 from tondo.features import FeatureService
 from tondo.features.clock import SystemClock
 from tondo.features.library import Library

@@ -136,7 +136,7 @@ def test_only_a_background_job_has_an_exit_code_for_transient_errors(
     def maintain(*arguments: object) -> None:
         raise error("it timed out")
 
-    monkeypatch.setattr("tondo.app.store.lake.maintain", maintain)
+    monkeypatch.setattr("tondo.app.data.service.lake.maintain", maintain)
     monkeypatch.setattr("sys.argv", ["tondo", *flags, "lake", "maintain"])
     monkeypatch.setattr("gc.freeze", lambda: None)
     for flag in ("is_command", "is_background"):  # restored after the test

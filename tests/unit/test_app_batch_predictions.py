@@ -15,6 +15,7 @@ from tests.made_packages import FAMILY, store
 from tests.unit.conftest import create_table, times
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make, of_definition
+from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.lifecycle.audit import changes
 from tondo.app.lifecycle.replica import Loader
@@ -22,7 +23,6 @@ from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.platform.table_owners import batch_table
-from tondo.app.store.online import materialize
 from tondo.features import Source
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.offline.lake import source_table

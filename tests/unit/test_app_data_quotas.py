@@ -18,6 +18,7 @@ import pytest
 
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.resources import make, of_definition
+from tondo.app.data.service.ingest import put_in
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
@@ -27,7 +28,6 @@ from tondo.app.quotas.service.data_usage import (
     counted_snapshots,
     usage_under,
 )
-from tondo.app.store.features import put_in
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.streams.service.processors import processors_here
 from tondo.features import Expect, Source, col

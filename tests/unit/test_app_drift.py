@@ -16,6 +16,8 @@ from tondo.app.control.documents import status_data
 from tondo.app.control.resources import Status, Stored, make
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.specs import MonitorSpec, RuleSpec
+from tondo.app.data.service.online import materialize
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
@@ -43,8 +45,6 @@ from tondo.app.projects.loading import load_path
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.served_training import versions_that_read
 from tondo.app.runs.service.training import run_here
-from tondo.app.store.online import materialize
-from tondo.app.store.prediction_table import LakePredictions
 from tondo.features.durations import days, hours
 from tondo.features.offline.join import join_table
 from tondo.features.online import Served

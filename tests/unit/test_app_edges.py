@@ -12,6 +12,7 @@ import pyarrow as pa
 import pytest
 
 from tests.loopback import answering
+from tondo.app.data.service.prediction_table import LakePredictions, tables_of
 from tondo.app.errors import AppError, BadInput, NotFound, Unavailable
 from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.compose import Platform, open_platform
@@ -19,7 +20,6 @@ from tondo.app.platform.http import ask_service
 from tondo.app.platform.jobs import _failed
 from tondo.app.projects.training_settings import read_settings
 from tondo.app.runs.service.request import new_run_id
-from tondo.app.store.prediction_table import LakePredictions, tables_of
 from tondo.features.offline.memory import MemoryLake
 
 TABLE = "lake.predictions_shop_fraud"

@@ -19,11 +19,11 @@ from tests.erasure_teams import apply, source, view
 from tests.erasure_world import NOON, held
 from tests.made_packages import put
 from tondo.app.control.resources import make
+from tondo.app.data.service.origins import MADE_BY, Origin, record_origin
+from tondo.app.data.service.retrieval import JoinOptions, create_set
 from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.rows import RowSource
-from tondo.app.store.origins import MADE_BY, Origin, record_origin
-from tondo.app.store.retrieval import JoinOptions, create_set
 from tondo.features import Entity, FeatureService, RequestView, col, hours
 from tondo.features.offline.labels import Label
 from tondo.features.offline.lake import source_table

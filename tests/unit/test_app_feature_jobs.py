@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tondo.app.data.service.ingest import put_in
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.store.features import put_in
 from tondo.features import Library, Source
 from tondo.features.durations import DAY, HOUR
 from tondo.features.testing import ManualClock

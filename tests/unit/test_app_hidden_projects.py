@@ -17,6 +17,7 @@ from tondo.app.control.documents import document_of
 from tondo.app.control.names import with_own_names
 from tondo.app.control.resources import Resource, Stored, make, of_definition
 from tondo.app.control.runs import SUCCEEDED, record, run_status
+from tondo.app.data.service.prediction_table import family_table
 from tondo.app.deployments.service.explaining import logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.operations import resources
@@ -24,7 +25,6 @@ from tondo.app.operations.declaring import Operation, here
 from tondo.app.operations.permissions import refuse_without, without_names
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.run_ids import allocate_run_id
-from tondo.app.store.prediction_table import family_table
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import source_table

@@ -14,8 +14,8 @@ from tests.conftest import Tondo
 from tests.unit.conftest import create_table
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
+from tondo.app.data.service.lake import maintain, needed_snapshots, tables
 from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.store.lake import maintain, needed_snapshots, tables
 from tondo.app.times import written
 from tondo.features.durations import DAY
 from tondo.features.errors import NotFound

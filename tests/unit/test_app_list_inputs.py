@@ -12,12 +12,12 @@ import pytest
 
 from tests.learnable_flights import START
 from tests.unit.conftest import create_table, times
+from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput
 from tondo.app.lifecycle.replica import Loader
 from tondo.app.monitoring.service.drift import check_drift
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.store.online import materialize
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.serving.models.desired import DesiredModel

@@ -16,12 +16,12 @@ from tests.unit.conftest import create_table, times
 from tondo.app.control.catalog import Put
 from tondo.app.control.progress import CANARY, Candidate, Progress, status_of
 from tondo.app.control.resources import make
+from tondo.app.data.service.prediction_table import LakePredictions, tables_of
 from tondo.app.deployments.service.rollouts import check_outcomes
 from tondo.app.errors import NotFound
 from tondo.app.monitoring.service.live_quality import Period, live_quality
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.store.prediction_table import LakePredictions, tables_of
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.training import scores

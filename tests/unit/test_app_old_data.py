@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 
 import tondo.features as f
-from tondo.app.store.old_data import old_data_remarks
+from tondo.app.data.service.old_data import old_data_remarks
 from tondo.features.durations import DAY
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.join import join_local

@@ -16,10 +16,10 @@ from tests.logged import bare, logged
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import Status, make
 from tondo.app.control.runs import RUNNING, record, run_status
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.models.service.pruning import plan_pruning, prune
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.run_folder import at_work
-from tondo.app.store.prediction_table import LakePredictions
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
 from tondo.serving.models.model import Version

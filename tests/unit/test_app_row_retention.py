@@ -8,8 +8,8 @@ import pytest
 
 from tests.erasure_teams import apply, source
 from tondo.app.control.resources import make
+from tondo.app.data.service.row_retention import Limit, RowRetention
 from tondo.app.platform.compose import open_platform
-from tondo.app.store.row_retention import Limit, RowRetention
 from tondo.features.durations import DAY
 from tondo.features.library import Library
 

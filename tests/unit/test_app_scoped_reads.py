@@ -24,6 +24,7 @@ from tondo.app.api.project_metrics import visible_lines
 from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.kinds import KINDS
 from tondo.app.control.resources import make
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.gateway.home import LlmHome
 from tondo.app.lifecycle import logs
 from tondo.app.lifecycle.status import Row
@@ -35,7 +36,6 @@ from tondo.app.operations.subjects import SUBJECTS
 from tondo.app.platform.change_record import put_on_record
 from tondo.app.platform.compose import Platform
 from tondo.app.quotas.service.data_usage import TABLE_PROJECT
-from tondo.app.store.prediction_table import LakePredictions
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import NotFound
 from tondo.genai_gateway.records.audit import AuditFile

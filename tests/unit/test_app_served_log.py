@@ -13,10 +13,10 @@ import pytest
 
 from tests.logged import logged
 from tests.unit.conftest import create_table
+from tondo.app.data.service import served_log
+from tondo.app.data.service.served_log import logged_rows, served_versions, spine_of
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.served_training import SERVED_AT, SERVED_BY, served_frame
-from tondo.app.store import served_log
-from tondo.app.store.served_log import logged_rows, served_versions, spine_of
 from tondo.features import (
     Entity,
     FeatureService,

@@ -9,7 +9,7 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
-from tondo.app.surface.statistics import statistics_text
+from tondo.app.data.commands.statistics import statistics_text
 from tondo.features.offline.statistics import statistics_of
 
 

@@ -13,12 +13,12 @@ import pytest
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import of_definition
 from tondo.app.control.view_versions import Defined
+from tondo.app.data.service.online import get_online
+from tondo.app.data.service.online import materialize as bring_online
+from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.store.online import get_online
-from tondo.app.store.online import materialize as bring_online
-from tondo.app.store.stream_ingest import ingest_stream
 from tondo.app.streams.service.processors import streamed_source
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, days
 from tondo.features import sum as total

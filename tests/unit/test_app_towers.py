@@ -16,6 +16,8 @@ import pytest
 from tests.learnable_flights import START
 from tests.unit.conftest import Exporter, times
 from tondo.app.control.progress import Candidate, Verdict
+from tondo.app.data.service.online import materialize
+from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.lifecycle.replica import make_replica
@@ -24,8 +26,6 @@ from tondo.app.models.service.compressing import compress
 from tondo.app.monitoring.service.served_check import check
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.store.online import materialize
-from tondo.app.store.prediction_table import LakePredictions
 from tondo.features import (
     Entity,
     FeatureService,

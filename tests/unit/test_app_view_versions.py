@@ -15,11 +15,11 @@ from tondo.app.control.definitions import library_of
 from tondo.app.control.progress import Candidate, Progress, status_of
 from tondo.app.control.resources import Status, make, of_definition
 from tondo.app.control.view_versions import Defined, readers_in
+from tondo.app.data.service.online import bring_online
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.experiments.policy.arms import RUNNING, Course, status_of_course, stopped
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.store.online import bring_online
 from tondo.features import (
     Entity,
     FeatureService,

@@ -9,10 +9,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.data.service.served_log import ANSWERED, rows_of_request
 from tondo.app.errors import BadInput, DamagedData, NotFound
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.served_training import request_ids
-from tondo.app.store.served_log import ANSWERED, rows_of_request
 from tondo.app.times import written
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import Lake

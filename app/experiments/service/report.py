@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.control.specs import MetricSpec
+from tondo.app.data.service.served_log import spine_of
 from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Ints, sample_ratio, shared_alpha
 from tondo.app.experiments.service.comparing import (
     BROKEN,
@@ -32,7 +33,6 @@ from tondo.app.experiments.service.measures import (
 from tondo.app.experiments.service.study import Study, study_of
 from tondo.app.monitoring.service.live_quality import known_outcomes
 from tondo.app.platform.compose import Platform
-from tondo.app.store.served_log import spine_of
 from tondo.app.times import written
 
 Advance = Callable[[str, int, int], None]

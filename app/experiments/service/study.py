@@ -9,6 +9,7 @@ import numpy as np
 import numpy.typing as npt
 
 from tondo.app.control.specs import OF_LOG, ExperimentSpec, MetricSpec
+from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.experiments.policy.arms import Course, course_in, labels_of
@@ -17,7 +18,6 @@ from tondo.app.experiments.service.exposures import Exposures, exposures, scored
 from tondo.app.experiments.service.measures import formula_of
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
-from tondo.app.store.prediction_table import tables_of
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.plan import ServicePlan, resolve
 from tondo.serving.prediction_logs.buffer import table_name

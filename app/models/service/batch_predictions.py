@@ -12,17 +12,17 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.control.names import TABLE
+from tondo.app.data.service.expired_rows import expired_join_remarks
+from tondo.app.data.service.large_work import join_with, runner_for
+from tondo.app.data.service.load_lock import load_lock
+from tondo.app.data.service.origins import Origin, marked_origins, origin_mark
+from tondo.app.data.service.retrieval import typed_file
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.platform.change_record import failure_on_record, on_record
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.table_owners import batch_table, predictions_table
 from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.app.quotas.service.storage import StorageQuota
-from tondo.app.store.expired_rows import expired_join_remarks
-from tondo.app.store.large_work import join_with, runner_for
-from tondo.app.store.load_lock import load_lock
-from tondo.app.store.origins import Origin, marked_origins, origin_mark
-from tondo.app.store.retrieval import typed_file
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.lake import Lake, TableSpec

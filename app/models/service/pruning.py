@@ -13,10 +13,10 @@ from typing import Any
 
 from tondo.app.control.runs import OPEN
 from tondo.app.control.specs import SPECS, DeploymentSpec
+from tondo.app.data.service.served_log import may_have_answered
 from tondo.app.platform.client import control, controlled_gallery, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.runs import current_state
-from tondo.app.store.served_log import may_have_answered
 from tondo.app.times import written
 from tondo.features.durations import DAY
 from tondo.training.gallery import Gallery, ModelVersion, having, reasons_to_keep

@@ -93,7 +93,7 @@ def _training_remarks(platform: Platform, version: ModelVersion) -> list[str]:
 def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
     """The tables of a version's training set into which files were loaded since it was made."""
     # These load Arrow, which the other commands on models do not need.
-    from tondo.app.store.origins import origins_in
+    from tondo.app.data.service.origins import origins_in
     from tondo.features.offline.loaded_files import file_digests
 
     lineage, tables = version.lineage, set(version.lineage.snapshots)

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
+from tondo.app.data.service.prediction_table import tables_of
+from tondo.app.data.service.served_log import ANSWERED, spine_of, spread
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.monitoring.service.input_ledger import InputLedger, Seen
 from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
-from tondo.app.store.prediction_table import tables_of
-from tondo.app.store.served_log import ANSWERED, spine_of, spread
 from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.upkeep import KeptLake

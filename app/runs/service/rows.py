@@ -11,14 +11,14 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from tondo.app.data.service.large_work import join_with
+from tondo.app.data.service.origins import Origin, record_origin
 from tondo.app.errors import BadInput
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.applying import own_library
 from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.served_training import SERVED_AT, served_frame, versions_that_read
-from tondo.app.store.large_work import join_with
-from tondo.app.store.origins import Origin, record_origin
 from tondo.features.fingerprint import covers
 from tondo.features.language.expressions import Col
 from tondo.features.offline.join import Join, local_join, read_snapshots

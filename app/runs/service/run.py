@@ -23,6 +23,8 @@ from tondo.app.control.runs import (
     run_status,
 )
 from tondo.app.control.specs import CHAMPION
+from tondo.app.data.service.expired_rows import expired_join_remarks
+from tondo.app.data.service.online import not_online
 from tondo.app.errors import NotFound, TondoError
 from tondo.app.platform.client import Control, controlled_gallery, whoami
 from tondo.app.platform.cluster import Cluster, connect
@@ -42,8 +44,6 @@ from tondo.app.runs.service.signed_columns import checking_signature, in_signed_
 from tondo.app.runs.service.trainers import importing, near_trainer, noting_unused, trainer_of
 from tondo.app.runs.service.tuning import check_search, searched
 from tondo.app.runs.service.user_errors import user_errors
-from tondo.app.store.expired_rows import expired_join_remarks
-from tondo.app.store.online import not_online
 from tondo.features.number_text import score_text
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.column_history import missing_spine_history

@@ -14,9 +14,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.app.data.service.served_log import ANSWERED, Version, answered_by, plan_behind
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
-from tondo.app.store.served_log import ANSWERED, Version, answered_by, plan_behind
 from tondo.features.fingerprint import covers
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.plan import ServicePlan

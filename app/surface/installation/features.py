@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from tondo.app import operations
+from tondo.app.data.service.load_remarks import rejection_remarks
 from tondo.app.surface.installation.arguments import (
     Length,
     Moment,
@@ -22,7 +23,6 @@ from tondo.app.surface.installation.arguments import (
     time_text,
 )
 from tondo.app.surface.installation.calls import Calls
-from tondo.app.surface.load_remarks import rejection_remarks
 from tondo.app.surface.results import Listing, Result, has_notes
 
 if TYPE_CHECKING:

@@ -9,11 +9,13 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.data.commands import preview
+from tondo.app.data.commands.statistics import stats
+from tondo.app.data.service.load_remarks import left_out_remarks
 from tondo.app.errors import usage
 from tondo.app.streams import commands as topics
-from tondo.app.surface import discovery, preview
+from tondo.app.surface import discovery
 from tondo.app.surface.discovery import ProjectOption
-from tondo.app.surface.load_remarks import left_out_remarks
 from tondo.app.surface.next_hint import show_next
 from tondo.app.surface.output import (
     Output,
@@ -28,7 +30,6 @@ from tondo.app.surface.output import (
 from tondo.app.surface.progress import progress
 from tondo.app.surface.session import here, library, pairs, platform
 from tondo.app.surface.shared_options import reads_files
-from tondo.app.surface.statistics import stats
 
 app = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
 

@@ -11,15 +11,15 @@ from typing import Any
 import orjson
 import pyarrow.compute as pc
 
+from tondo.app.data.service.large_work import ingest_files
+from tondo.app.data.service.load_lock import id_lock, load_lock
+from tondo.app.data.service.online import outdated_views, to_materialize
+from tondo.app.data.service.shared_tables import other_readers
+from tondo.app.data.service.stream_ingest import ingest_stream
+from tondo.app.data.service.syncing import plan_sync
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
-from tondo.app.store.large_work import ingest_files
-from tondo.app.store.load_lock import id_lock, load_lock
-from tondo.app.store.online import outdated_views, to_materialize
-from tondo.app.store.shared_tables import other_readers
-from tondo.app.store.stream_ingest import ingest_stream
-from tondo.app.store.syncing import plan_sync
 from tondo.app.times import read_moment
 from tondo.features.definitions import FeatureView
 from tondo.features.dtypes import DType

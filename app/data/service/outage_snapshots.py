@@ -7,11 +7,11 @@ from typing import Any
 
 from tondo.app.control.resources import Resource
 from tondo.app.control.view_versions import Defined
+from tondo.app.data.service.online import alone
 from tondo.app.deployments.policy.checks import policies_of
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_records import clear_record
-from tondo.app.store.online import alone
 from tondo.features.definitions import FeatureView
 from tondo.features.durations import DAY
 from tondo.features.library import Library

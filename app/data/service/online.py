@@ -16,11 +16,11 @@ import pyarrow as pa
 from tondo.app.control.names import VIEW
 from tondo.app.control.plane import EVENTS, PREDICTIONS, stream_actor, stream_actors
 from tondo.app.control.view_versions import Defined
+from tondo.app.data.service.expired_rows import expired_view_remarks
+from tondo.app.data.service.old_data import old_data_remarks
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
 from tondo.app.platform.cluster import Cluster, actor_names, connect
 from tondo.app.platform.compose import Platform
-from tondo.app.store.expired_rows import expired_view_remarks
-from tondo.app.store.old_data import old_data_remarks
 from tondo.app.streams.service.processors import processors_here, running_actor
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library

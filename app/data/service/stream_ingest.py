@@ -12,11 +12,11 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.control.plane import EVENTS, stream_actors
+from tondo.app.data.service.online import answered
 from tondo.app.errors import BadInput
 from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
-from tondo.app.store.online import answered
 from tondo.app.streams.service.event_sources import check_no_topic
 from tondo.app.streams.service.processors import processors_here, running_actor
 from tondo.features.offline.ingest import BROKEN, REASON, dead_letter_name, open_rows

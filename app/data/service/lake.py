@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.data.service.row_retention import RowRetention
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_records import clear_record
 from tondo.app.quotas.service.data_usage import counted_snapshots
-from tondo.app.store.prediction_table import LakePredictions
-from tondo.app.store.row_retention import RowRetention
 from tondo.app.times import written
 from tondo.features.durations import DAY, HOUR
 from tondo.features.library import Library

@@ -6,9 +6,9 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from tondo.app.control.chains import homes_of_logs
+from tondo.app.data.service.prediction_table import family_table
 from tondo.app.deployments.policy.checks import projects_in
 from tondo.app.platform.compose import Platform
-from tondo.app.store.prediction_table import family_table
 from tondo.features.library import Library
 from tondo.features.sources import DEAD_LETTERS, Source
 from tondo.serving.prediction_logs.buffer import table_name

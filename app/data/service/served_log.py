@@ -10,8 +10,8 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.errors import NotFound
-from tondo.app.store.prediction_table import tables_of
 from tondo.features.dtypes import to_arrow
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake

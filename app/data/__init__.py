@@ -1,0 +1,1 @@
+"""Feature data: ingestion, joins, training sets, materialization and the lake."""

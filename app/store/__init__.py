@@ -1,1 +1,0 @@
-"""The feature store of an installation: ingestion, joins, online values and statistics."""
