@@ -9,9 +9,9 @@ from fastapi import Query
 from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.data.service.statistics import described
-from tondo.app.discovery.describe import describe, describe_view
-from tondo.app.discovery.discovery import applied_features
-from tondo.app.discovery.graph import graph_of
+from tondo.app.discovery.service.describe import describe, describe_view
+from tondo.app.discovery.service.graph import graph_of
+from tondo.app.discovery.service.search import applied_features
 from tondo.app.operations import features
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data

@@ -9,10 +9,10 @@ from pydantic import Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.data.service.statistics import described
-from tondo.app.discovery.describe import describe as describe_in
-from tondo.app.discovery.discovery import applied_features, search_in
-from tondo.app.discovery.graph import addresses_of
-from tondo.app.discovery.index import Filters
+from tondo.app.discovery.service.describe import describe as describe_in
+from tondo.app.discovery.service.graph import addresses_of
+from tondo.app.discovery.service.index import Filters
+from tondo.app.discovery.service.search import applied_features, search_in
 from tondo.app.errors import NotFound
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, not_found, of_caller

@@ -13,8 +13,8 @@ from tondo.app.api.console.deployment_charts import median_of
 from tondo.app.api.console.drift_table import drift_table
 from tondo.app.api.console.lineage_picture import picture_of
 from tondo.app.api.recent_metrics import KEPT, STEP, Line, RecentMetrics, quantile
-from tondo.app.discovery.discovery import features_in
-from tondo.app.discovery.graph import graph_of
+from tondo.app.discovery.service.graph import graph_of
+from tondo.app.discovery.service.search import features_in
 from tondo.app.errors import NotFound
 from tondo.app.slo.policy.service_levels import Counts
 from tondo.features.durations import MINUTE

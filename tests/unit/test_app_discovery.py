@@ -11,10 +11,10 @@ import pytest
 
 from tests.learnable_flights import flights_library
 from tondo.app.control.service import apply_arguments
-from tondo.app.discovery.describe import describe
-from tondo.app.discovery.discovery import Discovery, applied_features, features_in
-from tondo.app.discovery.index import Filters
-from tondo.app.discovery.words import SearchText, meant
+from tondo.app.discovery.policy.words import SearchText, meant
+from tondo.app.discovery.service.describe import describe
+from tondo.app.discovery.service.index import Filters
+from tondo.app.discovery.service.search import Discovery, applied_features, features_in
 from tondo.app.errors import NotFound
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform

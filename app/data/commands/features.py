@@ -12,10 +12,10 @@ import typer
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
 from tondo.app.data.service.load_remarks import left_out_remarks
+from tondo.app.discovery import commands as discovery
+from tondo.app.discovery.commands import ProjectOption
 from tondo.app.errors import usage
 from tondo.app.streams import commands as topics
-from tondo.app.surface import discovery
-from tondo.app.surface.discovery import ProjectOption
 from tondo.app.surface.next_hint import show_next
 from tondo.app.surface.output import (
     Output,

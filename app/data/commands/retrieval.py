@@ -8,8 +8,8 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.discovery.commands import ProjectOption
 from tondo.app.errors import Usage
-from tondo.app.surface.discovery import ProjectOption
 from tondo.app.surface.output import (
     Output,
     OutputOption,

@@ -13,8 +13,8 @@ from tondo.app.control.definitions import definitions_in, views_in
 from tondo.app.control.dependents import needs_of
 from tondo.app.control.progress import progress_of
 from tondo.app.control.resources import Resource, of_definition
-from tondo.app.discovery.index import FeatureIndex, Filters
-from tondo.app.discovery.words import SearchText, meant
+from tondo.app.discovery.policy.words import SearchText, meant
+from tondo.app.discovery.service.index import FeatureIndex, Filters
 from tondo.app.platform.compose import Platform
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean

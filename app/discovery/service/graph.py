@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from functools import cache
 from typing import Any
 
-from tondo.app.discovery.index import FeatureIndex
+from tondo.app.discovery.service.index import FeatureIndex
 from tondo.app.errors import NotFound
 
 Data = dict[str, Any]

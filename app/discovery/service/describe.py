@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from tondo.app.discovery.discovery import Discovery
-from tondo.app.discovery.rows import Data, rows_of
+from tondo.app.discovery.service.rows import Data, rows_of
+from tondo.app.discovery.service.search import Discovery
 from tondo.app.errors import NotFound
 from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source
 from tondo.features.library import Library

@@ -16,9 +16,9 @@ from typing import Any
 import orjson
 
 from tondo.app.control.resources import Resource
-from tondo.app.discovery.lineage import reads_of
-from tondo.app.discovery.rows import UNKNOWN, rows_of
-from tondo.app.discovery.words import SearchText, words_in
+from tondo.app.discovery.policy.words import SearchText, words_in
+from tondo.app.discovery.service.lineage import reads_of
+from tondo.app.discovery.service.rows import UNKNOWN, rows_of
 from tondo.app.errors import Unavailable
 from tondo.features.definitions import FeatureView, RequestView
 from tondo.features.library import Library

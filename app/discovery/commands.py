@@ -93,8 +93,8 @@ def describe(
     if project is None:
         data = here().describe(ref)
     else:
-        from tondo.app.discovery.describe import describe as describe_in
-        from tondo.app.discovery.discovery import features_in
+        from tondo.app.discovery.service.describe import describe as describe_in
+        from tondo.app.discovery.service.search import features_in
 
         with features_in(library(project)) as known:
             data = Result(describe_in(known, platform().thing_called(ref)))
@@ -121,8 +121,8 @@ def _found(
     """A page of the applied features, or of those in a project's files."""
     if project is None:
         return here().search_features(text, **filters, limit=limit, offset=offset)
-    from tondo.app.discovery.discovery import features_in, search_in
-    from tondo.app.discovery.index import Filters
+    from tondo.app.discovery.service.index import Filters
+    from tondo.app.discovery.service.search import features_in, search_in
 
     with features_in(library(project)) as known:
         return search_in(known, text, Filters(**filters), limit, offset)
