@@ -23,6 +23,7 @@ from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
 from tondo.app.platform import entry_point
 from tondo.app.runs.commands import runs, training, tuning
+from tondo.app.starter.commands import init
 from tondo.app.surface import (
     agents,
     audit,
@@ -40,7 +41,6 @@ from tondo.app.surface import (
     resources,
     signing_in,
     slo,
-    starting,
     top,
     tracking,
     watch,
@@ -83,8 +83,8 @@ def _options(
 
 
 for command in (
-    starting.init,
-    starting.deploy,
+    init.init,
+    init.deploy,
     demo.demo,
     lifecycle.up,
     lifecycle.restart,

@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 
 from tests.installation import Installation
-from tondo.app.projects.starter import make_project
+from tondo.app.starter.service.templates import make_project
 
 PROJECT = "shop"
 FAMILY = f"{PROJECT}.returns"

@@ -106,7 +106,7 @@ ONLY_HERE_MAY = {
     "app/platform/postgres_link": {"psycopg"},
     "app/gateway/trials": {"bastioncorpus", "faker"},
     "app/demo/plain": {"xgboost"},
-    "app/projects/draft/trial_model": {"xgboost"},
+    "app/starter/service/draft/trial_model": {"xgboost"},
     "app/backup/copying": {"lmdb"},
     "app/bench/arms/mlflow_registry": {"mlflow"},
     "app/bench/arms/nothing_mlserver": {"mlserver"},

@@ -25,9 +25,9 @@ from sklearn.pipeline import Pipeline, make_pipeline
 from sklearn.preprocessing import OneHotEncoder, StandardScaler
 
 import tondo
-from tondo.app.projects.draft.project import draft_project
-from tondo.app.projects.draft.tables import read_tables
 from tondo.app.projects.loading import load_model
+from tondo.app.starter.service.draft.project import draft_project
+from tondo.app.starter.service.draft.tables import read_tables
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 from tondo.training import RandomSplit, TimeSplit, load_training_set

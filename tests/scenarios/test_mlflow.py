@@ -10,7 +10,7 @@ import pytest
 
 from tests.installation import Installation, wait_until
 from tests.shop import TODAY, replace_in
-from tondo.app.projects.starter import make_project
+from tondo.app.starter.service.templates import make_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]
 READ = """

@@ -16,7 +16,7 @@ from sklearn.preprocessing import StandardScaler
 from tests.installation import Installation, wait_until
 from tests.shop import TODAY, Body
 from tests.traffic import Traffic
-from tondo.app.projects.starter import make_project
+from tondo.app.starter.service.templates import make_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 RULE = """

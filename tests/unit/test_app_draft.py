@@ -15,7 +15,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo import open as open_store
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
 START = datetime(2026, 1, 1, tzinfo=UTC)

@@ -15,8 +15,8 @@ from tests.unit.test_app_draft_assumptions import fails_within, panel
 from tests.unit.test_app_draft_identity import chain
 from tests.unit.test_app_draft_structure import ROWS, Drafter, days, draft, loans, random
 from tests.workbooks import write_workbook
-from tondo.app.projects.draft.omissions import NO_FEATURE
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.omissions import NO_FEATURE
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.unit.test_app_draft_structure import ROWS, Draft, days, draft, loans, random
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]

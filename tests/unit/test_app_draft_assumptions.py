@@ -10,9 +10,9 @@ import pandas as pd
 import pytest
 
 from tests.unit.test_app_draft_structure import ROWS, Draft, Drafter, days, draft, loans, random
-from tondo.app.projects.draft.assumptions import HEADING
-from tondo.app.projects.draft.horizons import named_horizon
-from tondo.app.projects.draft.tables import read_tables
+from tondo.app.starter.service.draft.assumptions import HEADING
+from tondo.app.starter.service.draft.horizons import named_horizon
+from tondo.app.starter.service.draft.tables import read_tables
 from tondo.features.durations import DAY, HOUR
 from tondo.features.reading.format import Format
 

@@ -14,8 +14,8 @@ import pytest
 from tests.unit.test_app_draft_prepare_script import check_prepare_script
 from tests.unit.test_app_draft_structure import ROWS, Drafter, days, draft, loans, random, write
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.project import draft_project
-from tondo.app.projects.draft.tables import Table, read_tables
+from tondo.app.starter.service.draft.project import draft_project
+from tondo.app.starter.service.draft.tables import Table, read_tables
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]

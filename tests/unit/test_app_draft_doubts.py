@@ -10,7 +10,7 @@ import pandas as pd
 import pytest
 
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
 

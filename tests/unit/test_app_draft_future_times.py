@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
 

@@ -11,7 +11,7 @@ import tondo
 from tests.relational_data import EXPORTS, SHAPES, make_case
 from tests.unit.test_app_draft_accounting import check_accounting
 from tests.unit.test_app_draft_prepare_script import check_prepare_script
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 

@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 from tests.unit.test_app_draft_doubts import _init, _orders
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.file_order import file_order
 from tondo.features.reading.format import Format
 

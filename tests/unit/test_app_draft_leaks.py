@@ -23,7 +23,7 @@ from tests.unit.test_app_draft_structure import (
     random,
     write,
 )
-from tondo.app.projects.draft.tables import read_tables
+from tondo.app.starter.service.draft.tables import read_tables
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]

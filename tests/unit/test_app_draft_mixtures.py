@@ -10,7 +10,7 @@ import pytest
 
 from tests.unit.test_app_draft_structure import Draft
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 

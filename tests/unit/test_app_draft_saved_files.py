@@ -23,10 +23,10 @@ import tondo.features as f
 from tests.workbooks import write_workbook
 from tondo import open as open_store
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.column_names import find_column
-from tondo.app.projects.draft.project import draft_project
-from tondo.app.projects.draft.tables import read_tables
-from tondo.app.projects.starter import make_project
+from tondo.app.starter.service.draft.column_names import find_column
+from tondo.app.starter.service.draft.project import draft_project
+from tondo.app.starter.service.draft.tables import read_tables
+from tondo.app.starter.service.templates import make_project
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows

@@ -16,8 +16,8 @@ import pytest
 import tondo as tondo_api
 from tests.conftest import Tondo
 from tondo.app.errors import BadInput
-from tondo.app.projects.draft.key_names import says_id, stem
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.key_names import says_id, stem
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.durations import DAY
 from tondo.features.reading.format import Format
 

@@ -9,7 +9,7 @@ import pandas as pd
 import pytest
 
 from tests.unit.test_app_draft_structure import days, draft, random
-from tondo.app.projects.draft.project import draft_project
+from tondo.app.starter.service.draft.project import draft_project
 from tondo.features.reading.format import Format
 
 __all__ = ["draft", "random"]

@@ -10,8 +10,8 @@ import pytest
 
 import tondo
 from tests.unit.test_app_draft_doubts import _init, _orders
-from tondo.app.projects.draft.project import draft_project
-from tondo.app.projects.draft.tables import read_tables
+from tondo.app.starter.service.draft.project import draft_project
+from tondo.app.starter.service.draft.tables import read_tables
 from tondo.features import days
 from tondo.features.reading.format import Format
 

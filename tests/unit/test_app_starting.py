@@ -13,7 +13,7 @@ import tondo
 from tests.conftest import ROOT, Tondo
 from tondo.app.lifecycle.next_step import next_command
 from tondo.app.platform.compose import open_platform
-from tondo.app.projects.starter import STARTERS, make_project
+from tondo.app.starter.service.templates import STARTERS, make_project
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 

@@ -1,0 +1,1 @@
+"""``tondo init`` and ``tondo deploy``: from tables or a template to a served model."""

@@ -1,0 +1,154 @@
+"""``tondo init`` and ``tondo deploy``: from nothing to a served model."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from tondo.app.errors import BadInput, usage
+from tondo.app.surface.output import Output, OutputOption, note, say, show_one
+from tondo.app.surface.session import here
+from tondo.app.surface.shared_options import reads_files
+from tondo.app.times import read_duration
+
+
+@reads_files
+def init(
+    folder: Annotated[Path, typer.Argument(metavar="NAME", help="The folder to create.")],
+    # What a shell makes of --data *.csv: an option takes only the first of the files.
+    more: Annotated[list[Path] | None, typer.Argument(metavar="FILES", hidden=True)] = None,
+    template: Annotated[
+        str, typer.Option("--template", "-t", help="classification, regression or network.")
+    ] = "classification",
+    data: Annotated[
+        list[Path] | None,
+        typer.Option(metavar="FILES", help="Your own files or folder, instead of made-up data."),
+    ] = None,
+    predict: Annotated[str, typer.Option(metavar="COLUMN", help="What to predict.")] = "",
+    time: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="COLUMN", help="When a row happens: a column, date,time, year,month, or none."
+        ),
+    ] = None,
+    ahead: Annotated[
+        str, typer.Option(metavar="DURATION", help="Forecast this far ahead, like 7d.")
+    ] = "",
+    key: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMNS", help="Who or what a row is about, like store,item."),
+    ] = None,
+    link: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="COLUMN=COLUMN", help="Columns with the same keys: orders.buyer=people.id."
+        ),
+    ] = None,
+    keep: Annotated[
+        list[str] | None,
+        typer.Option(metavar="COLUMNS", help="Suspected leaks that are known in advance."),
+    ] = None,
+    within: Annotated[
+        list[str] | None,
+        typer.Option(metavar="ID=SCOPE", help="Where an id is unique: a column, file, or none."),
+    ] = None,
+    ids: Annotated[
+        list[str] | None,
+        typer.Option("--id", metavar="COLUMNS", help="Numbers that are codes, not quantities."),
+    ] = None,
+    duplicates: Annotated[
+        list[str] | None,
+        typer.Option(metavar="TABLE=ACTION", help="What to do with equal rows: drop or keep."),
+    ] = None,
+    written: Any = None,
+    answer: Annotated[
+        str, typer.Option(metavar="KIND", help="For a label of whole numbers: classes or value.")
+    ] = "",
+    blank_is_no: Annotated[
+        bool, typer.Option("--blank-is-no", help="The label is a mark such as x, or blank for no.")
+    ] = False,
+) -> None:
+    """Create a small project, for your own data or with made-up data.
+
+    It has data, definitions, a model, a deployment and a test.
+    """
+    from tondo.app.starter.service.templates import make_project, project_name
+
+    with usage():
+        if data:
+            from tondo.app.starter.service.draft.project import draft_project
+            from tondo.features.reading.format import Format
+
+            decided = draft_project(
+                folder,
+                project_name(folder),
+                [*data, *(more or [])],
+                predict,
+                format=Format(**written),
+                ahead=read_duration(ahead) if ahead else 0,
+                time=time or (),
+                key=key or (),
+                link=link or (),
+                keep=keep or (),
+                within=within or (),
+                ids=ids or (),
+                duplicates=duplicates or (),
+                ask=_ask,
+                answer=answer,
+                blank_is_no=blank_is_no,
+            )
+        elif any(
+            (
+                more,
+                predict,
+                ahead,
+                time,
+                key,
+                link,
+                keep,
+                within,
+                ids,
+                duplicates,
+                answer,
+                blank_is_no,
+            )
+        ):
+            raise BadInput("there is no data to learn from", "Name your files with --data.")
+        else:
+            make_project(folder, template, datetime.now(UTC))
+            decided = []
+    for line in decided:
+        note(line)
+    say(f"Created the project {folder.resolve().name} in {folder}. Next:")
+    for command in (f"cd {shlex.quote(str(folder))}", "tondo deploy"):
+        say(f"  {command}")
+
+
+def _ask(question: str, answers: Sequence[str]) -> str:
+    """The user's answer; "" if the command does not run on a terminal."""
+    if not (sys.stdin.isatty() and sys.stderr.isatty()):
+        return ""
+    note("\n".join([question, *(f"  {number} {each}" for number, each in enumerate(answers, 1))]))
+    text = sys.stdin.readline().strip()
+    is_number = text.isdecimal() and 0 < int(text) <= len(answers)
+    return answers[int(text) - 1] if is_number else text
+
+
+def deploy(
+    project: Annotated[Path, typer.Argument(help="The project directory.")] = Path(),
+    output: OutputOption = Output.table,
+) -> None:
+    """Apply a project, load its data, train and serve its models.
+
+    Prints the command for each step. Skips steps that are done, so it can be run again.
+    """
+    from tondo.app.starter.commands.deploy import deploy as run
+
+    done = run(here(), project, note)
+    show_one(done, output, lambda: "\n".join(each["predict"] for each in done["deployments"]))

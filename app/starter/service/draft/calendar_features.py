@@ -1,0 +1,61 @@
+"""The calendar features of a drafted project, in the local time of its data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.measures import count_groups, group_codes
+from tondo.app.starter.service.draft.snapshots import has_some_dates, stamped_period
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY, HOUR
+
+
+def calendar_features(table: Table, time: str) -> dict[str, str]:
+    """The parts of the column ``time`` that repeat within the data, as expressions by name."""
+    zone = table.local_zone or table.format.zone or "UTC"
+    instants = table.columns[time].values.drop_null().cast(pa.timestamp("us", zone))
+    local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
+    local = local[is_plausible(local)]
+    period = stamped_period(table.columns[time], zone)
+    parts = ["weekday"] if period in ("", "day") else []
+    if len(np.unique(local // HOUR % 24)) > 1:
+        parts.append("hour")
+    if local.max() - local.min() > 365 * DAY and period != "year":
+        parts.append("month")
+    moment = "f.query_time()" if zone == "UTC" else f'f.query_time().in_zone("{zone}")'
+    return {part: f"{moment}.{part}()" for part in parts}
+
+
+def repeats_part(table: Table, time: str, part: str) -> bool:
+    """Whether the column that is named like a calendar feature determines that feature."""
+    if part not in table.columns:
+        return False
+    instants = table.columns[time].values.cast(
+        pa.timestamp("us", table.local_zone or table.format.zone or "UTC")
+    )
+    values = {"weekday": pc.day_of_week, "hour": pc.hour, "month": pc.month}[part](instants)
+    column = table.columns[part]
+    return column.is_key and count_groups(group_codes([column.values, values])) <= column.distinct
+
+
+def calendar_notes(table: Table, time: str) -> Iterator[str]:
+    """Says in which time zone the calendar features are computed, if the user named none."""
+    if time and has_some_dates(table.columns[time], table.format.zone or "UTC"):
+        yield (
+            f"Check: many values of {time} are exactly midnight. If their time of day was lost, "
+            "their hour is wrong, and they count before the other rows of their day."
+        )
+    if time and table.local_zone and table.local_zone != table.format.zone:
+        yield f"Calendar features use the time in {table.local_zone}."
+    elif time and (table.zone or table.format.zone is None):
+        if not (parts := ", ".join(calendar_features(table, time))):
+            return
+        yield (
+            f"Calendar features ({parts}) use UTC. For local time, add --times with your time "
+            "zone, such as --times Europe/Berlin. Times without an offset are then read as local."
+        )

@@ -1,0 +1,82 @@
+"""Fits lags and windows to series of months, quarters or years, whose steps differ in length.
+
+An edge 30 days back is before the previous row in some months, and after it in others. An edge in
+the middle of a step always has the same rows on each side.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.measures import key_codes, numbers
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.views import History
+from tondo.features.durations import DAY
+from tondo.training.package.arrays import Floats
+
+_MONTH = 365.25 * DAY / 12
+_SLACK, _WEEKDAY_SLACK = 3 * DAY, 7 * DAY
+"""How far some months may be from their mean length: between fixed dates, and between weekdays."""
+_FEBRUARY_SHORTFALL = 2.5 * DAY
+_NEARLY_ALL = 0.9
+
+
+def step_lengths(table: Table, key: Sequence[str], time: str) -> Floats:
+    """The distances (µs) between the consecutive times of each series."""
+    codes, times = key_codes(table, key), numbers(table.columns[time])
+    rows = np.flatnonzero((codes >= 0) & is_plausible(times))
+    rows = rows[np.lexsort((times[rows], codes[rows]))]
+    lengths = np.diff(times[rows])[np.diff(codes[rows]) == 0]
+    return np.asarray(lengths[lengths > 0])
+
+
+def steady_lag(lengths: Floats, ahead: int) -> int:
+    """A lag of at least ``ahead`` (µs) that always hides the same number of steps."""
+    if not (step := _months_per_step(lengths) * _MONTH):
+        return ahead
+    has_fixed_dates = np.quantile(_deviations(lengths), 0.99) <= _FEBRUARY_SHORTFALL
+    steps = round(ahead / step)
+    if not steps or abs(ahead - steps * step) > (_SLACK if has_fixed_dates else _WEEKDAY_SLACK):
+        return ahead
+    return _whole_days((steps + 0.5) * step)
+
+
+def with_steady_windows(history: History, main: Table, time: str, lag: int) -> History:
+    """The history with windows that start mid-step, if both tables follow the calendar."""
+    if not history.windows:
+        return history
+    months = _months_per_step(step_lengths(history.table, history.keys, history.time))
+    if not months:
+        return history
+    lengths = step_lengths(main, history.columns, time)
+    if not len(lengths):  # each entity is predicted once
+        lengths = np.diff(np.unique(main.columns[time].times)).astype(np.float64)
+    if not (main_months := _months_per_step(lengths)):
+        return history
+    step, shared_step = months * _MONTH, math.gcd(months, main_months) * _MONTH
+    to_middle = shared_step / 2 - lag % shared_step
+    counts = dict.fromkeys(max(1, round(window / step)) for window in history.windows)
+    return replace(history, windows=[_whole_days(count * step + to_middle) for count in counts])
+
+
+def _months_per_step(lengths: Floats) -> int:
+    """The usual step in calendar months; 0 for other steps, such as exactly four weeks."""
+    is_whole = (lengths > _MONTH / 2) & (_deviations(lengths) < _WEEKDAY_SLACK)
+    if not len(lengths) or is_whole.mean() < _NEARLY_ALL:
+        return 0
+    if 28 <= np.gcd.reduce(np.rint(lengths / DAY).astype(np.int64)) < 365:
+        return 0
+    return int(np.bincount(np.rint(lengths[is_whole] / _MONTH).astype(np.int64)).argmax())
+
+
+def _deviations(lengths: Floats) -> Floats:
+    return np.asarray(np.abs(lengths - np.rint(lengths / _MONTH) * _MONTH))
+
+
+def _whole_days(length: float) -> int:
+    return round(length / DAY) * DAY

@@ -1,0 +1,521 @@
+"""Decides how to learn a column: from which inputs, whose history, and which other tables."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
+
+import numpy as np
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.assumptions import column_assumptions, label_assumption
+from tondo.app.starter.service.draft.calendar_steps import (
+    steady_lag,
+    step_lengths,
+    with_steady_windows,
+)
+from tondo.app.starter.service.draft.effects import require_kept, require_key, require_links
+from tondo.app.starter.service.draft.forecast_notes import forecast_notes, lagged_table_notes
+from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
+from tondo.app.starter.service.draft.horizons import Separation, named_horizon, separate
+from tondo.app.starter.service.draft.ids import as_key, is_category, is_named_id
+from tondo.app.starter.service.draft.inputs import drop_determining, usable_columns, without_totals
+from tondo.app.starter.service.draft.key_names import names_a_person, says_id
+from tondo.app.starter.service.draft.key_warnings import distant_subject_notes, reused_id_notes
+from tondo.app.starter.service.draft.leaks import Evidence
+from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotals
+from tondo.app.starter.service.draft.links import find_links, with_key_types
+from tondo.app.starter.service.draft.measures import (
+    count_groups,
+    is_number,
+    is_unique,
+    key_codes,
+    numbers,
+)
+from tondo.app.starter.service.draft.memorizing import find_memorized
+from tondo.app.starter.service.draft.mixed_rows import mixed_row_notes
+from tondo.app.starter.service.draft.omissions import explain_omissions
+from tondo.app.starter.service.draft.outcomes import Outcome, outcome_of
+from tondo.app.starter.service.draft.preparing import counted_values, unused_name, with_row_number
+from tondo.app.starter.service.draft.related import Related
+from tondo.app.starter.service.draft.routes import Routes, find_routes
+from tondo.app.starter.service.draft.row_counts import join_notes
+from tondo.app.starter.service.draft.running_outcomes import without_running_outcomes
+from tondo.app.starter.service.draft.screening import Screening
+from tondo.app.starter.service.draft.series import series_key
+from tondo.app.starter.service.draft.series_gaps import absent_period_notes
+from tondo.app.starter.service.draft.split_notes import (
+    group_split_notes,
+    memorized_note,
+    random_split_note,
+)
+from tondo.app.starter.service.draft.splitting import (
+    Subject,
+    find_subject,
+    repeat_by_chance,
+    row_identity,
+)
+from tondo.app.starter.service.draft.steps import AddTime
+from tondo.app.starter.service.draft.tables import SERIES, Table
+from tondo.app.starter.service.draft.tenants import Tenants
+from tondo.app.starter.service.draft.time_option import TimeChoice
+from tondo.app.starter.service.draft.time_parts import is_calendar_part
+from tondo.app.starter.service.draft.unnamed_keys import (
+    code_assumptions,
+    quantity_notes,
+    unnamed_keys,
+)
+from tondo.app.starter.service.draft.unused import link_notes, unused_tables
+from tondo.app.starter.service.draft.views import Facts, History, usual_window
+
+_View = TypeVar("_View", History, Facts)
+_MOST_NUMBERS, _MOST_HISTORIES = 3, 3
+_MANY_VALUES = 20
+_FEW_IDS = 100
+_FEWEST_EVENTS = 2
+"""Events that an entity must have on average for its history to say something."""
+
+
+@dataclass(frozen=True, slots=True)
+class Choices:
+    """How to learn an outcome from tables.
+
+    ``inputs`` are columns of the same row that requests have to bring; the model reads those in
+    ``categories`` as text, because they are numbered ids. ``time`` is when a row's event happens;
+    "" if the table has none. Rows are split at random ``by`` some columns, or by time if there are
+    none. ``ahead`` is how long before a row's time the features must be known (µs).
+
+    ``left_out`` and ``unused`` say which columns and tables the model does not read, and why.
+    ``prepared`` says how tables differ from the user's files. ``gap`` separates the periods of a
+    split by time (µs). ``assumptions`` are what the score depends on, but the data cannot prove.
+    """
+
+    main: Table
+    outcome: Outcome
+    time: str
+    inputs: Sequence[str]
+    by: Sequence[str]
+    ahead: int
+    histories: Sequence[History] = ()
+    facts: Sequence[Facts] = ()
+    left_out: Mapping[str, str] = field(default_factory=dict)
+    categories: Sequence[str] = ()
+    unused: Mapping[str, str] = field(default_factory=dict)
+    prepared: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    notes: Sequence[str] = ()
+    gap: int = 0
+    assumptions: Sequence[str] = ()
+
+    @property
+    def views(self) -> list[History | Facts]:
+        """The histories and the facts."""
+        return [*self.histories, *self.facts]
+
+    def sources(self) -> dict[str, tuple[Table, str]]:
+        """The tables that the project reads, by name, each with its event time or ""."""
+        sources = {self.main.name: (self.main, self.time)}
+        for view in self.views:
+            table, time = sources.get(view.table.name, (view.table, ""))
+            if not time or len(view.table.columns) > len(table.columns):
+                sources[view.table.name] = view.table, view.time
+        return sources
+
+
+def choose(
+    tables: Sequence[Table],
+    predicted: ColumnName,
+    ahead: int,
+    times: TimeChoice,
+    guidance: Guidance,
+) -> Choices:
+    """Decides from the data and the user's guidance.
+
+    Raises BadInput, with the option that decides, if the data does not.
+    """
+    name, label = predicted
+    links = find_links(tables, predicted, guidance)
+    # In a forecast, --key store,item names a series, and says nothing about how items are numbered.
+    tenants = Tenants(tables, links, predicted, replace(guidance, key=()) if ahead else guidance)
+    key_notes = unnamed_keys(tables, links, predicted, guidance)
+    key = [*((name, column) for column in guidance.key), *guidance.ids, *key_notes]
+    key += [(t, column) for t, each in links.tenants for column in links.whole_key(t, each)]
+    tables, retyped = with_key_types(tables, links, key, predicted)
+    routes = find_routes(tables, name, links, {*links.columns(), *key}, guidance.keep)
+    for table, change in retyped.items():
+        routes.changes.setdefault(table, []).insert(0, change)
+    main = routes.tables[name]
+    outcome = outcome_of(main.columns[label], guidance.answer)
+    time = times.column
+    if not time:
+        times.require_certain(main, is_main=True)
+    if ahead and not time:
+        raise _no_time_to_forecast(main)
+    screening = Screening(name, Evidence(outcome), guidance, routes.origins)
+    for note in (*tenants.notes, *key_notes.values(), *reused_id_notes(tables, links)):
+        screening.note(note)
+    whole_keys = {column: links.whole_key(name, column) for column in main.columns}
+    others = [column for column in main.columns if column not in (label, time)]
+    ids = {
+        column
+        for column in others
+        if (name, column) in routes.ids or is_named_id(main.columns[column])
+        if column in guidance.key or not screening.keeps(name, column)
+    }
+    subject: Subject | None = None
+    lag = 0
+    if ahead:
+        series = series_key(main, others, time, ids, guidance)
+        series = _with_tenants(series, whole_keys)
+        screening.note(_series_note(main, series, time))
+        if not series:
+            main, series = main.as_one_series(), (SERIES,)
+            routes.changes.setdefault(name, []).append(f"has the column {SERIES} as its key")
+        ids |= set(series)
+        lag = steady_lag(step_lengths(main, series, time), ahead)
+        for note in forecast_notes(main, series, time, ahead, lag):
+            screening.note(note)
+        if outcome.column.dtype != "str":
+            for note in absent_period_notes(main, series, time, label):
+                screening.note(note)
+    else:
+        candidates = [column for column in others if not screening.keeps(name, column)]
+        subject = find_subject(
+            main, outcome, candidates, {n: whole_keys[n] for n in ids}, guidance.key
+        )
+        ids |= set(subject.key if subject else ())
+    id_keys = {column: links.whole_key(name, column) for column in ids}
+    columns = usable_columns(main, others, time, id_keys, screening, has_same_row=not ahead)
+    totals = LifetimeTotals(main, time, outcome, routes)
+    if not ahead:
+        columns = without_totals(main, columns, id_keys, routes, totals, screening)
+        columns = without_running_outcomes(main, columns, time, id_keys, screening)
+    possible = _with_possible_ids(routes, main, columns, ids)
+    related = Related(main, times, possible, screening, totals)
+    facts = related.facts
+    if ahead:
+        own = [series]
+    else:
+        columns, facts = drop_determining(main, time, columns, ids, related, screening)
+        facts = [*related.with_own_sources(facts)]
+        own = _entities(main, columns, id_keys, subject) if time else []
+        named = _with_tenants(guidance.key, id_keys)
+        if time and named and named not in own and not is_unique(main, named):
+            own.append(named)
+    time_parts = {n for step in main.steps if isinstance(step, AddTime) for _, n in step.parts}
+    time_parts |= {n for n in columns if is_calendar_part(n) and not screening.keeps(name, n)}
+    quantities = [n for n in columns if n not in ids | time_parts and is_number(main.columns[n])]
+    # The past of the outcome itself, unless that looks further ahead than the forecast.
+    reads_label = bool(ahead) and named_horizon(main, time, label) <= ahead
+    classes = {}
+    if reads_label and outcome.column.dtype == "str":
+        classes[label] = counted_values(outcome.column)
+    elif reads_label:
+        quantities.insert(0, label)
+    elif ahead:
+        screening.note(f"Earlier values of {label} are not read, as it looks beyond --ahead.")
+    elif own:
+        screening.note(
+            f"Earlier values of {label} are not read, as the data does not say when they became "
+            "known. To use them, add a table that has them with that time."
+        )
+    facts = [_without_suspects(each, screening) for each in facts]
+    histories = [
+        *(
+            replace(each, categories=classes)
+            for each in _own_histories(main, time, own, quantities)
+        ),
+        *(_without_suspects(each, screening) for each in related.histories),
+    ]
+    histories = [with_steady_windows(history, main, time, lag) for history in histories]
+    by, split_notes = _split(main, outcome, time, subject)
+    if by and not subject and main.is_complete and repeat_by_chance(main, by):
+        by = [unused_name("row_number", main.columns)]
+        main = with_row_number(main, by[0])
+        routes.changes.setdefault(name, []).append(f"has {by[0]}, by which rows are split")
+        split_notes = [random_split_note(main, by)]
+    if time and by and not guidance.key and _has_one_time(main, by, time):
+        by, split_notes = [], []  # a split by time keeps such rows together too
+    views: list[History | Facts] = [*histories, *facts]
+    keys = {column for view in views for column in view.columns}
+    # Facts stand in for an id with many values, but may say little about a channel or a country.
+    described = {n for view in facts for n in view.columns if main.columns[n].distinct > _FEW_IDS}
+    described |= {column for column, whole in whole_keys.items() if whole[1:]}  # ambiguous alone
+    if ahead:  # of the row itself, only what the user says is planned that early
+        inputs = [n for n in columns if screening.keeps(name, n) and n not in ids]
+        _note_unplanned(main, [n for n in columns if n not in inputs], ids, histories, screening)
+        for note in lagged_table_notes(main, views, screening, guidance):
+            screening.note(note)
+    else:
+        inputs = [*_inputs(main, columns, ids, by, keys, described, screening)]
+    if not (ahead or guidance.key):
+        candidates = [n for n in candidates if n not in screening.suspects]
+        if memorized := find_memorized(main, outcome, inputs, candidates, by=by, time=time):
+            # Names have already decided about subjects, and about ids that a model may learn.
+            is_decided = (subject and by == subject.key) or (by and ids.issuperset(memorized.key))
+            is_held_out = memorized.is_subject and not is_decided
+            if is_held_out:
+                by, split_notes = memorized.key, [*group_split_notes(main, memorized.key, "")]
+                inputs = _without_group_names(main, inputs, by, screening)
+            split_notes.append(memorized_note(main, memorized, is_held_out=is_held_out))
+    separation = Separation()
+    assumptions = []
+    if not by:
+        unnamed = [n for n in columns if (name, n) in possible.ids and n not in ids]
+        subjects = [each for each in own if each != (SERIES,)]
+        keys_to_try = subjects or [(n,) for n in unnamed[:_MOST_HISTORIES]]
+        separation = separate(main, time, outcome, keys_to_try, is_forecast=bool(ahead))
+        split_notes += separation.notes
+        if by := separation.by:
+            inputs = _without_group_names(main, inputs, by, screening)
+        else:
+            assumptions.append(
+                label_assumption(label, time, separation.gap, subjects, is_feature=reads_label)
+            )
+    assumptions += code_assumptions(views, routes, screening, guidance)
+    for note in (*split_notes, *distant_subject_notes(main, outcome, facts, by)):
+        screening.note(note)
+    for column in inputs:
+        if "<" in main.columns[column].dtype:
+            screening.note(f"{column} has lists, and the model reads only their length.")
+        if column in ids and not time and main.columns[column].distinct >= _MANY_VALUES:
+            screening.note(
+                f"The model learns about each {column}, and is tested on those that it has seen. "
+                f"To test it on new ones, add --key {column}."
+            )
+    for column in keys:
+        screening.left_out.pop(column, None)
+    unused = unused_tables(tables, name, links, routes)
+    if not (inputs or keys):
+        raise _nothing_to_learn(main, time, outcome, screening, unused)
+    require_links(guidance, routes, unused)
+    require_key(guidance, _with_tenants(guidance.key, whole_keys), by, views)
+    require_kept(guidance, [(name, column) for column in inputs], views, screening, unused)
+    read = [(name, column) for column in (label, time, *inputs, *keys)]
+    explain_omissions([t for t in tables if t.name not in unused], read, views, routes, screening)
+    numeric = [(name, column) for column in inputs if column not in ids]
+    for note in quantity_notes(numeric, views, routes, screening, guidance):
+        screening.note(note)
+    groups = [*(view.columns for view in views), by, *((n,) for n in inputs if n in ids)]
+    single_keys = [(name, group[0]) for group in groups if len(group) == 1]
+    single_keys += [
+        (table, join.pairs[0][1])
+        for _, table, join in routes.joins_in_use(unused)
+        if len(join.pairs) == 1
+    ]
+    assumptions += tenants.assumptions(single_keys)
+    choices = Choices(
+        main,
+        outcome,
+        time,
+        inputs,
+        by,
+        lag,
+        histories,
+        facts,
+        screening.left_out,
+        categories=[n for n in inputs if n in ids and main.columns[n].dtype == "int"],
+        unused=unused,
+        notes=[
+            *join_notes(tables, routes, links, unused),
+            *dict.fromkeys(mixed_row_notes(tables, routes, unused, facts)),
+            *screening.notes,
+            *link_notes(name, links),
+        ],
+        gap=separation.gap,
+        assumptions=[*column_assumptions(main, inputs, views, related, screening), *assumptions],
+    )
+    return _with_prepared(choices, routes.changes)
+
+
+def _without_suspects(view: _View, screening: Screening) -> _View:
+    """A column that is a leak by way of one link is not read by way of another."""
+
+    def safe(names: Iterable[str]) -> list[str]:
+        return [n for n in names if screening.label(view.table.name, n) not in screening.suspects]
+
+    if isinstance(view, Facts):
+        return replace(view, features=safe(view.features))
+    categories = {name: view.categories[name] for name in safe(view.categories)}
+    return replace(view, numbers=safe(view.numbers), categories=categories)
+
+
+def _with_possible_ids(
+    routes: Routes, main: Table, columns: Sequence[str], ids: Collection[str]
+) -> Routes:
+    """The routes, with the columns that may be entities as ids if no name points to any.
+
+    A running total in a linked table only shows as a leak when rows are grouped by its entity.
+    """
+    repeated = [
+        column.name
+        for column in (as_key(main.columns[name]) for name in columns)
+        if column.is_key and _MANY_VALUES <= column.distinct <= column.known / _FEWEST_EVENTS
+        if not is_calendar_part(column.name)
+    ]
+    if any(name in ids for name in repeated):
+        return routes
+    return replace(routes, ids=routes.ids | {(main.name, name) for name in repeated})
+
+
+def _series_note(main: Table, series: Sequence[str], time: str) -> str:
+    if not series:
+        return f"{main.name} is a single series."
+    count = count_groups(key_codes(main, series))
+    repeats = "" if is_unique(main, [*series, time]) else f", some with several rows at one {time}"
+    return (
+        f"{main.name} has {count:,} series, one for each {' and '.join(series)}{repeats}. "
+        "--key names other columns."
+    )
+
+
+def _note_unplanned(
+    main: Table,
+    names: Sequence[str],
+    ids: Collection[str],
+    histories: Sequence[History],
+    screening: Screening,
+) -> None:
+    """Says why a forecast does not read these columns of the row that it predicts."""
+    past = {name for each in histories if each.table.name == main.name for name in each.numbers}
+    for name in names:
+        why = "it may not be known that far ahead"
+        if is_calendar_part(name):
+            why = "it seems to be part of the row's time"
+        elif name in past:
+            why += ", so only its past is used"
+        elif len(past) >= _MOST_NUMBERS and is_number(main.columns[name]):
+            why += (
+                f", and init reads the past of only {_MOST_NUMBERS} columns; add more in "
+                "definitions.py"
+            )
+        hint = f". If it is known in advance, add --keep {name}"
+        screening.leave_out(main.name, name, "it is an id" if name in ids else why + hint)
+
+
+def _with_tenants(key: Sequence[str], whole_keys: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(part for name in key for part in whole_keys.get(name, (name,))))
+
+
+def _entities(
+    main: Table, columns: Sequence[str], ids: Mapping[str, tuple[str, ...]], subject: Subject | None
+) -> list[tuple[str, ...]]:
+    """The keys of whatever several rows of the table are about, such as a customer."""
+    sizes = {name: count_groups(key_codes(main, ids[name])) for name in columns if name in ids}
+    about = [n for n, size in sizes.items() if 1 < size <= main.columns[n].known / _FEWEST_EVENTS]
+    keys = [ids[name] for name in sorted(about, key=lambda name: -sizes[name])[:_MOST_HISTORIES]]
+    key = _with_tenants(subject.key if subject else (), ids)
+    if key and count_groups(key_codes(main, key)) <= main.rows / _FEWEST_EVENTS:
+        return list(dict.fromkeys([*keys, key]))
+    return keys
+
+
+def _own_histories(
+    main: Table, time: str, keys: Sequence[tuple[str, ...]], quantities: Sequence[str]
+) -> Iterator[History]:
+    for key in keys:
+        window = usual_window(main.columns[time], count_groups(key_codes(main, key)))
+        yield History(key, key, main, time, [window], quantities[:_MOST_NUMBERS])
+
+
+def _split(
+    main: Table, outcome: Outcome, time: str, subject: Subject | None
+) -> tuple[Sequence[str], list[str]]:
+    """The columns by which rows are split at random, or none to split by time, with notes."""
+    if subject is None or (time and (not subject.has_one_outcome or is_unique(main, subject.key))):
+        by = [] if time else row_identity(main, outcome.column)
+        return by, [random_split_note(main, by)] if by else []
+    why = f", as they tend to share their {outcome.column.name}" if subject.has_one_outcome else ""
+    notes = [*group_split_notes(main, subject.key, why)]
+    if not time:
+        notes.append(
+            f"No column of {main.name} is used as its time, so the score says nothing about later "
+            "periods. If it has one, add --time COLUMN."
+        )
+    return subject.key, notes
+
+
+def _has_one_time(main: Table, key: Sequence[str], time: str) -> bool:
+    """Whether the rows of each group are simultaneous, as the lines of an order are."""
+    is_finer = count_groups(key_codes(main, [*key, time])) > count_groups(key_codes(main, key))
+    return not is_finer and main.columns[time].distinct >= _MANY_VALUES
+
+
+def _without_group_names(
+    main: Table, inputs: Sequence[str], key: Sequence[str], screening: Screening
+) -> list[str]:
+    """The inputs without a text or a serial number that only names the groups of the split."""
+    column = main.columns[key[0]]
+    if len(key) > 1 or len(inputs) == 1 or column.name not in inputs or not column.is_key:
+        return list(inputs)
+    values = numbers(column)
+    if np.nanmax(values) - np.nanmin(values) > 1.2 * column.distinct:
+        return list(inputs)
+    hint = f". If it is a quantity, add --keep {column.name}" if column.dtype == "int" else ""
+    screening.leave_out(main.name, column.name, f"it is an id{hint}")
+    return [name for name in inputs if name != column.name]
+
+
+def _inputs(
+    main: Table,
+    columns: Sequence[str],
+    ids: Collection[str],
+    by: Sequence[str],
+    keys: Collection[str],
+    described: Collection[str],
+    screening: Screening,
+) -> Iterator[str]:
+    """The columns that the model reads from a request. An id is one only if it has few values."""
+    for name in columns:
+        column = main.columns[name]
+        is_split_key = name in by and len(by) == 1
+        # A model should judge people by what is known about them, and not learn who they are.
+        is_hidden = is_split_key or name in described or names_a_person(name)
+        if name not in ids or (is_category(column) and not is_hidden):
+            yield name
+        elif name not in keys:
+            is_doubtful = column.dtype == "int" and not says_id(name)
+            as_number = f". If it is a quantity, add --keep {name}" if is_doubtful else ""
+            screening.leave_out(main.name, name, f"it is an id{as_number}")
+        elif not (is_split_key or names_a_person(name) or column.is_unique):
+            screening.note(f"{name} is only used to look up features, and not as a category.")
+
+
+def _no_time_to_forecast(main: Table) -> BadInput:
+    for column in main.columns.values():
+        if column.dtype == "time" and column.known < main.rows:
+            return BadInput(
+                f"{column.name} is empty in {main.rows - column.known:,} of {main.rows:,} rows, "
+                "so nothing can be predicted ahead",
+                "Give every row its time, without merged cells, or leave out --ahead.",
+            )
+    what = f"{main.name} has no time, so nothing can be predicted ahead"
+    return BadInput(what, "Leave out --ahead.")
+
+
+def _nothing_to_learn(
+    main: Table, time: str, outcome: Outcome, screening: Screening, unused: Mapping[str, str]
+) -> BadInput:
+    reasons = [f"{n} is left out, because {screening.left_out[n]}." for n in screening.suspects]
+    reasons += [f"{name} is not used, because {why}." for name, why in unused.items()]
+    reasons = reasons or ["Add tables with --data, or name another column."]
+    if time:
+        reasons.append("To forecast it from its earlier values, add a horizon such as --ahead 7d.")
+    return BadInput(
+        f"{main.name} has no column from which {outcome.column.name!r} could be learned",
+        " ".join(reasons),
+    )
+
+
+def _with_prepared(choices: Choices, changes: Mapping[str, Sequence[str]]) -> Choices:
+    """Records which of the project's tables differ from their files."""
+    sources = choices.sources()
+    prepared = {name: [*dict.fromkeys(changes[name])] for name in sources if name in changes}
+    for name in prepared:
+        if not sources[name][0].is_complete:
+            raise BadInput(
+                f"{name} is too large to prepare here: the project needs a copy that "
+                f"{' and '.join(prepared[name])}",
+                "Make that change in the file, or start with a part of its rows.",
+            )
+    return replace(choices, prepared=prepared)

@@ -1,0 +1,30 @@
+"""Recognizes daily local times, which are 23 or 25 hours apart when the clocks change."""
+
+from __future__ import annotations
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY, HOUR
+
+MARGIN = 2 * HOUR
+"""Moves the edge of a lag or a window so far from such times that none crosses it."""
+
+
+def moves_with_clocks(table: Table, time: str) -> bool:
+    """Whether all rows have one local time of day, whose UTC offset changes during the year."""
+    if not time:
+        return False
+    times = np.unique(table.columns[time].times)
+    times = times[is_plausible(times)]
+    gaps = np.diff(times)
+    shifts = np.abs((gaps + DAY // 2) % DAY - DAY // 2)
+    if not len(gaps) or gaps.min() < DAY - HOUR or shifts.max() > HOUR:
+        return False
+    # Data of a single season shows no shift yet, but later loads will.
+    year = times[-1] - np.arange(12) * 30 * DAY
+    local = pc.local_timestamp(pa.array(year, pa.timestamp("us", table.format.zone or "UTC")))
+    return bool(shifts.any() or np.ptp(np.asarray(local.cast(pa.int64())) - year))

@@ -1,0 +1,113 @@
+"""Combines a column of dates with a column of times of day."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from dataclasses import replace
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.findings import MOSTLY, RARE
+from tondo.app.starter.service.draft.prepare_functions import add_time_of_day
+from tondo.app.starter.service.draft.steps import AddTimeOfDay
+from tondo.app.starter.service.draft.tables import Column, Table
+
+_DATE_WORDS = re.compile(r"date|datum|fecha|day|(?<![a-z])(dt|on)(?![a-z])")
+_CLOCK_WORDS = re.compile(r"time(_?of_?day)?|(uhr)?zeit|hora|heure|hour|(?<![a-z])(tm|at)(?![a-z])")
+_CLOCK = r"^\s*\d\d?:\d\d"
+_COMPACT_CLOCK = r"^([0-5]?\d([0-5]\d)?|[0-2]?\d[0-5]\d[0-5]\d)$"
+
+
+def with_named_time_of_day(table: Table, date: str, clock: str) -> Table:
+    """The table with the times of day in ``clock`` added to ``date``. Raises BadInput."""
+    if not _has_only_dates(table, date):
+        raise BadInput(f"{date} already has times of day", f"Leave {clock} out of --time.")
+    times = _combine(table, date, clock)
+    if times.known < MOSTLY * table.columns[date].known:
+        example = table.columns[clock].values.filter(times.values.is_null())[0].as_py()
+        raise BadInput(
+            f"{clock} is {'empty' if example is None else repr(example)} in a row of {table.name}, "
+            f"and has a time of day in only {times.known:,} of its {table.rows:,} rows",
+            f"Write times of day like 14:30, 14:30:05 or 2:30 PM, or leave {clock} out of --time.",
+        )
+    return _with_times(table, times, clock)
+
+
+def with_time_of_day(table: Table, date: str, reserved: Collection[str], *, is_main: bool) -> Table:
+    """The table with the time of day that is named like ``date``, as order_time is like order_date.
+
+    If it is unclear whether a column belongs to the date, there is a note instead. ``reserved``
+    columns have another use.
+    """
+    if not _has_only_dates(table, date):
+        return table
+    prefix = "" if is_main else f"{table.name}."
+    notes = []
+    for name, column in table.columns.items():
+        if column.distinct < 2 or name in reserved:
+            continue
+        if _is_clock_without_colons(column):
+            notes.append(
+                f"Check: if {prefix}{name} is the time of day of {date}, write it like 14:30 "
+                f"and add --time {prefix}{date},{name}. Now the rows of a day have no order."
+            )
+        if column.dtype != "str":
+            continue
+        if pc.match_substring_regex(column.values, _CLOCK).true_count < MOSTLY * table.rows:
+            continue
+        times = _combine(table, date, name)
+        topics = _DATE_WORDS.sub("", date), _CLOCK_WORDS.sub("", name)
+        is_pair = topics[0].strip("_") == topics[1].strip("_") or not topics[1]
+        if is_pair and table.is_complete and times.known >= (1 - RARE) * table.rows:
+            hint = f"The time of {table.name} is taken from {date} and {name}. For the date alone,"
+            return _with_times(table, times, name, f"{hint} add --time {prefix}{date}.")
+        if times.known >= MOSTLY * table.rows:
+            option = f"--time {prefix}{date},{name}"
+            notes.append(f"Check: if {name} is the time of day of {date}, add {option}.")
+    return replace(table, notes=[*table.notes, *notes[:1]])
+
+
+def _is_clock_without_colons(column: Column) -> bool:
+    """Whether a column has times of day written as 1430 or 143005."""
+    if not (column.is_key and _CLOCK_WORDS.search(column.name)) or column.distinct <= 60:
+        return False
+    texts = column.values.drop_null().unique().cast(pa.string())
+    return not pc.match_substring_regex(texts, _COMPACT_CLOCK).false_count
+
+
+def _has_only_dates(table: Table, name: str) -> bool:
+    times = table.columns[name].values.cast(pa.timestamp("us", table.format.zone or "UTC"))
+    local = pc.local_timestamp(times)
+    return bool(pc.all(pc.equal(local, pc.floor_temporal(local, unit="day"))).as_py())
+
+
+def _may_lack_am_and_pm(clock: Column) -> bool:
+    texts, twelve_hours = clock.values.cast(pa.string()), r"^\s*(0?[1-9]|1[0-2]):[\d:.]+\s*$"
+    return not pc.match_substring_regex(texts, twelve_hours).false_count
+
+
+def _combine(table: Table, date: str, clock: str) -> Column:
+    rows = pa.table({name: table.columns[name].values for name in (date, clock)})
+    times = add_time_of_day(rows, date, clock, table.format.zone or "UTC")[date]
+    return Column(date, "time", times.combine_chunks())
+
+
+def _with_times(table: Table, times: Column, clock: str, *notes: str) -> Table:
+    if missing := table.columns[times.name].known - times.known:
+        notes += (f"{missing:,} rows of {table.name} have no valid {clock}, and are not used.",)
+    if _may_lack_am_and_pm(table.columns[clock]):
+        notes += (
+            f"Check: {clock} has only the hours 1 to 12, but is read on a 24-hour clock. If some "
+            "rows are from the afternoon, write their times like 2:30 PM.",
+        )
+    columns = {name: column for name, column in table.columns.items() if name != clock}
+    return replace(
+        table,
+        columns=columns | {times.name: times},
+        steps=(*table.steps, AddTimeOfDay(times.name, clock, table.format.zone or "UTC")),
+        changes=(*table.changes, f"has the time of day from {clock} in {times.name}"),
+        notes=[*table.notes, *notes],
+    )

@@ -1,0 +1,139 @@
+"""Finds the table or column that an option names, however the user spells it."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import unicodedata
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from tondo.app.errors import BadInput
+from tondo.features.naming import did_you_mean
+from tondo.features.reading.names import plain
+
+if TYPE_CHECKING:
+    from tondo.app.starter.service.draft.tables import Column, Table
+
+
+def find_column(tables: Sequence[Table], spelling: str, option: str) -> tuple[Table, Column]:
+    """The table and column for ``COLUMN`` or ``TABLE.COLUMN``.
+
+    A column can be spelled as in the file's header or as in the definitions; case, accents, spaces,
+    punctuation and a unit in brackets only matter if they tell two columns apart. ``option`` is the
+    command-line option for hints, such as ``--predict``. Raises BadInput if no column or several
+    match, or if the column could not be read.
+    """
+    matches = _matches(tables, spelling)
+    if not matches:
+        known = [name for table in tables for name in table.columns]
+        hint = did_you_mean(plain(spelling.rpartition(".")[2]), known, "columns")
+        raise BadInput(f"there is no column {spelling!r}", hint)
+    if len(matches) > 1:
+        is_spread = len({table.name for table, _ in matches}) > 1
+        names = [f"{table.name}.{name}" if is_spread else name for table, name in matches]
+        what = "is in several tables" if is_spread else "matches several columns"
+        choices = " or ".join(map(shlex.quote, names))
+        advice = _odd_file(tables, matches[0][0]) or _same_headers([t for t, _ in matches])
+        raise BadInput(f"{spelling!r} {what}", f"{advice}Write {option} {choices}.")
+    table, name = matches[0]
+    if name not in table.columns:
+        raise BadInput(
+            f"column {name!r} of {table.name} cannot be read: {table.left_out[name]}",
+            f"Correct the file, or name another column with {option}.",
+        )
+    return table, table.columns[name]
+
+
+def _same_headers(tables: Sequence[Table]) -> str:
+    """A sentence on how to make one table of files with the same columns, or ""."""
+    if len({t.name for t in tables}) < 2 or len({frozenset(t.headers) for t in tables}) > 1:
+        return ""
+    return (
+        "If these files are parts of one table, move them into a folder data/NAME, and pass "
+        "--data data. Otherwise choose one. "
+    )
+
+
+def _odd_file(tables: Sequence[Table], table: Table) -> str:
+    """A sentence on the file that keeps numbered files from being one table, or ""."""
+    series = [t for t in tables if re.sub(r"\d", "", t.name) == re.sub(r"\d", "", table.name)]
+    shapes = [set(each.headers) for each in series]
+    usual = max(shapes, key=shapes.count)
+    odd = max(series, key=lambda each: len(usual ^ set(each.headers)))
+    if set(odd.headers) == usual:
+        return ""
+    return (
+        f"{odd.path.name} has other columns than {series[shapes.index(usual)].path.name}, so each "
+        "file is a table until their headers match. "
+    )
+
+
+def _matches(tables: Sequence[Table], spelling: str) -> list[tuple[Table, str]]:
+    """The columns that match a spelling best, including those that were left out."""
+    matches = [
+        (distance, table, name)
+        for table in tables
+        for name in (*table.columns, *table.left_out)
+        for text in _without_table(table.name, table.path, spelling)
+        if (distance := _distance(text, name, table.headers.get(name, name))) is not None
+    ]
+    # Each table competes with its own best match: that one table writes Amount and another amount
+    # does not show which of them is meant.
+    best = {t.name: min(d for d, other, _ in matches if other is t) for _, t, _ in matches}
+    if any(distance < _NO_UNIT for distance in best.values()):
+        best = {name: distance for name, distance in best.items() if distance < _NO_UNIT}
+    found = {(t.name, name): t for distance, t, name in matches if distance == best.get(t.name)}
+    return [(table, name) for (_, name), table in found.items()]
+
+
+def find_table(tables: Sequence[Table], spelling: str) -> Table:
+    """The table with this name or file name. Raises BadInput unless exactly one matches."""
+    matches = [table for table in tables if table.name == spelling]
+    matches = matches or [table for table in tables if _is_named(table.name, table.path, spelling)]
+    if len(matches) != 1:
+        hint = did_you_mean(spelling, [table.name for table in tables], "tables")
+        raise BadInput(f"there is no table {spelling!r}", hint)
+    return matches[0]
+
+
+def may_name(spelling: str, table: str, path: Path, name: str, header: str) -> bool:
+    """Whether a spelling matches a column of a table that is still being read."""
+    texts = _without_table(table, path, spelling) if spelling else ()
+    return any(_distance(text, name, header) is not None for text in texts)
+
+
+def _without_table(table: str, path: Path, spelling: str) -> Iterator[str]:
+    """Candidate column names, with and without a table prefix. Both parts may contain dots."""
+    yield spelling
+    for dot in re.finditer(r"\.", spelling):
+        if _is_named(table, path, spelling[: dot.start()]):
+            yield spelling[dot.end() :]
+
+
+def _is_named(table: str, path: Path, spelling: str) -> bool:
+    names = (table, path.name, path.name.partition(".")[0])
+    return _folded(spelling) in map(_folded, names)
+
+
+_EXACT, _PLAIN, _FOLDED, _NO_UNIT = range(4)
+_UNIT = re.compile(r"\s*[(\[][^()\[\]]*[)\]]\s*$")
+
+
+def _distance(spelling: str, name: str, header: str) -> int | None:
+    """How loosely a spelling matches a column; None if it does not."""
+    if spelling.strip() in (name, header):
+        return _EXACT
+    if not _folded(spelling):
+        return None
+    if plain(unicodedata.normalize("NFC", spelling)) == name:
+        return _PLAIN
+    if _folded(spelling) == _folded(header):
+        return _FOLDED
+    return _NO_UNIT if _folded(spelling) == _folded(_UNIT.sub("", header)) else None
+
+
+def _folded(name: str) -> str:
+    """Only the letters and digits, without case or accents."""
+    return "".join(filter(str.isalnum, unicodedata.normalize("NFKD", name).casefold()))

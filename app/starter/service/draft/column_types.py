@@ -1,0 +1,264 @@
+"""Infers the types of a table's columns from all rows that were read, and how to read them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.file_dates import date_order_notes
+from tondo.app.starter.service.draft.findings import NO_VALUES, RARE, Finding, Values
+from tondo.app.starter.service.draft.label_columns import as_labels
+from tondo.app.starter.service.draft.number_columns import are_whole, as_numbers, unread_number_note
+from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.app.starter.service.draft.time_columns import (
+    are_placeholders,
+    are_years,
+    as_times,
+    date_order,
+    is_like_dates,
+    numbers_as_times,
+    odd_numbers,
+)
+from tondo.app.starter.service.draft.unread_times import (
+    UnreadTime,
+    read_short_times,
+    short_time_texts,
+    unrecognized_time,
+)
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.cells import replaced
+from tondo.features.reading.column import Column
+from tondo.features.reading.format import ORDERS, SERIAL, Format
+from tondo.features.reading.names import is_named_like_an_id
+from tondo.features.reading.natural import Inference, natural_type
+
+_SMALL = 3_000
+"""Numbers below this are years, months or days, and not seconds since 1970."""
+IsNamed = Callable[[RawColumn], bool]
+"""Whether an option names a column."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableTypes:
+    """The findings by column, the format that they need, and notes for the user.
+
+    ``unread_times`` are the columns that may be times, but are not read as such.
+    """
+
+    findings: dict[str, Finding]
+    format: Format
+    notes: list[str]
+    unread_times: list[UnreadTime]
+
+
+def table_types(
+    columns: Sequence[RawColumn], format: Format, is_time: IsNamed, is_outcome: IsNamed
+) -> TableTypes:
+    """Infers types. Raises BadInput, with the option that decides, for ambiguous values."""
+    values = {raw.name: Values.of(raw.texts()) for raw in columns if raw.parts}
+    dated = [raw for raw in columns if raw.parts and is_like_dates(values[raw.name])]
+    notes = []
+    is_order_named = format.dates is not None
+    if format.dates is None:
+        order, note = date_order([(raw, _context(raw, format), values[raw.name]) for raw in dated])
+        format = replace(format, dates=order)
+        notes += [note] if note else []
+    if format.dates in ORDERS:
+        contexts = [(raw, _context(raw, format)) for raw in dated]
+        notes += date_order_notes(contexts, format.dates, is_named=is_order_named)
+    findings: dict[str, Finding] = {}
+    unread, doubts = [], []
+    short = {
+        raw.name: texts
+        for raw in columns
+        if not is_outcome(raw)
+        and (texts := short_time_texts(raw, is_required=is_time(raw))) is not None
+    }
+    for raw in columns:
+        # For short times, the other readings are tried below.
+        is_required = is_time(raw) and raw.name not in short
+        finding = _finding(raw, format, values.get(raw.name), is_required, is_outcome(raw))
+        if finding.dtype in ("int", "float") and not is_outcome(raw):
+            times = _as_times(raw, format, finding, is_required=is_required)
+            if times is None and is_time(raw):
+                with suppress(BadInput):
+                    times = _as_times(raw, format, finding, is_required=True)
+            if times is not None and times.dtype is None:
+                doubts += times.notes
+                unread.append(UnreadTime(raw.name, f"{raw.files[0].name}: {times.why}"))
+            elif times is not None:
+                finding = replace(
+                    times,
+                    read_as=finding.read_as | times.read_as,
+                    notes=finding.notes + times.notes,
+                )
+        if finding.is_serial:
+            decimal = "," if raw.decimal == "," else format.decimal
+            format = replace(format, dates=SERIAL, decimal=decimal)
+        findings[raw.name] = finding
+    for raw in columns:
+        if raw.name in short and findings[raw.name].dtype != "time":
+            has_times = any(each.dtype == "time" for each in findings.values())
+            is_fixed = has_times and format.dates is not None
+            reading = read_short_times(
+                raw, _context(raw, format), short[raw.name], is_fixed=is_fixed
+            )
+            if not isinstance(reading, UnreadTime):
+                format, findings[raw.name] = replace(format, dates=reading[0]), reading[1]
+            elif is_time(raw):
+                raise BadInput(reading.problem, reading.remedy)
+            else:
+                unread.insert(0, reading)
+                notes.append(f"Check: {reading.problem}. {reading.remedy}")
+        elif (error := findings[raw.name].error) is not None:
+            unread.insert(0, UnreadTime(raw.name, error.what, error.hint))
+        elif all(raw.name != each.column for each in unread) and not is_outcome(raw):
+            dtype = findings[raw.name].dtype
+            if dtype in ("str", "int", "float") and (time := unrecognized_time(raw)):
+                notes.append(f"Check: {time.problem}. {time.remedy}")
+                unread += [time] if dtype == "str" else []  # numbers are usable as they are
+        notes += findings[raw.name].notes
+        if raw.parts and all(raw.name != time.column for time in unread):
+            notes += filter(None, [unread_number_note(raw, values[raw.name], findings[raw.name])])
+    if not any(finding.dtype == "time" for finding in findings.values()):
+        notes += doubts
+    return TableTypes(findings, format, notes, unread)
+
+
+def _context(raw: RawColumn, format: Format) -> Column:
+    """The context for trying conversions. Whether times need a zone is found out later."""
+    format = replace(format, times=format.times or "UTC")
+    return Column(raw.files[0].name, raw.name, 1, format, format.decimal or raw.decimal)
+
+
+def _finding(
+    raw: RawColumn, format: Format, values: Values | None, is_time: bool, is_outcome: bool
+) -> Finding:
+    """One type for the parts of a column, which may be text in one file and typed in another."""
+    if raw.problem:
+        return Finding(None, raw.problem)
+    typed = [_of_typed(raw, part) for part in raw.typed]
+    if values is not None:
+        typed.insert(0, _of_text(raw, _context(raw, format), values, is_time, is_outcome))
+    if not typed:
+        return Finding(None, NO_VALUES)
+    types = {finding.dtype for finding in typed}
+    if types == {"int", "float"}:
+        return replace(typed[0], dtype="float")
+    if len(types) > 1 or (raw.has_numbers and types == {"str"}):
+        return Finding(None, "it mixes types. Use one type in all rows and files.")
+    return typed[0]
+
+
+def _of_typed(raw: RawColumn, values: pa.Array) -> Finding:
+    dtype, why = natural_type(values.type)
+    if dtype and dtype.startswith("map"):
+        return Finding(None, "init makes no features from maps. Give each key its own column.")
+    if pa.types.is_list(values.type) and pa.types.is_struct(values.type.value_type):
+        return Finding(None, "it has lists of objects. Store those as the rows of a separate file.")
+    if pa.types.is_duration(values.type):
+        return Finding(None, "it has durations. Store them as numbers, such as seconds.")
+    if pa.types.is_uint64(values.type) and pc.max(values).as_py() >= 2**63:
+        return Finding(None, "it has integers of 2^63 or more. Store them as text or floats.")
+    if pa.types.is_float64(values.type) and are_whole(values):
+        # pandas stores whole numbers as floats as soon as one is missing.
+        has_gaps = values.null_count or values.is_nan().true_count
+        dtype = "int" if has_gaps or is_named_like_an_id(raw.name) else dtype
+    return Finding(dtype, "" if dtype else why)
+
+
+def _of_text(
+    raw: RawColumn, column: Column, values: Values, is_time: bool, is_outcome: bool
+) -> Finding:
+    if not len(values.texts):
+        return Finding(None, NO_VALUES)
+    finding = None
+    if is_like_dates(values):
+        finding = as_times(raw, column, values, is_required=is_time)
+    elif not raw.is_text:
+        finding = as_numbers(raw, column, values)
+    if finding is not None and finding.dtype != "str":
+        if is_outcome and pc.equal(raw.texts(), "None").true_count:
+            finding.notes.append(
+                f"Check: {raw.name} has 'None' ({raw.place_of('None')}), which is read as unknown. "
+                "If it means zero, write 0."
+            )
+        return finding
+    if is_time:
+        return as_times(raw, column, values, is_required=True)
+    if not raw.is_text and _plain_type(column, raw.texts()) == "bool":
+        return Finding("bool")
+    labels = as_labels(raw, is_outcome=is_outcome)
+    if labels.read_as and not raw.is_text:
+        dtype = _plain_type(column, replaced(raw.texts(), labels.read_as))
+        labels.dtype = dtype if dtype in ("bool", "int") else "str"
+    labels.notes += finding.notes if finding and labels.dtype == "str" else []
+    return labels
+
+
+def _plain_type(column: Column, texts: pa.Array) -> str | None:
+    inference = Inference()
+    inference.see(column, texts.unique())
+    return natural_type(inference.type)[0]
+
+
+def _as_times(
+    raw: RawColumn, format: Format, finding: Finding, *, is_required: bool
+) -> Finding | None:
+    """Whether a column of numbers has times. Raises BadInput if it must, and has none."""
+    if finding.unit or finding.dtype is None:
+        return None
+    column = _context(raw, format)
+    parts = [replaced(raw.texts(), finding.read_as)] if raw.parts else []
+    numbers = pa.concat_arrays(
+        [cast_column(column, part, finding.dtype) for part in (*parts, *raw.typed)]
+    )
+    if are_years(numbers):  # they stay numbers, and a time is added beside them
+        return None
+    times = numbers_as_times(raw.name, column, numbers, is_required=is_required)
+    if times is None:
+        times = _times_with_gaps(raw, column, numbers, is_required=is_required)
+    if is_required and (times is None or times.dtype is None):
+        hint = "If they count from 1970, name their unit with --times s, ms, us or ns."
+        if pc.max(numbers).as_py() < _SMALL:
+            hint = (
+                "Name a column of dates, or a year of four digits and its other parts, as in "
+                "--time year,month. To go on without a time, use --time none."
+            )
+        raise BadInput(
+            f"{raw.files[0].name}: {raw.name} has numbers such as {numbers.drop_null()[0]}, which "
+            "are not recognized as times",
+            hint,
+        )
+    return times
+
+
+def _times_with_gaps(
+    raw: RawColumn, column: Column, numbers: pa.Array, *, is_required: bool
+) -> Finding | None:
+    """Recognizes times among placeholders such as 0, and a few mistakes."""
+    is_placeholder = are_placeholders(numbers)
+    if not len(real := numbers.filter(pc.invert(is_placeholder)).drop_null()):
+        return None
+    is_mistake = pc.is_in(numbers, odd_numbers(real))
+    is_odd = pc.or_(is_placeholder, is_mistake)
+    if not is_odd.true_count or is_mistake.true_count > RARE * len(numbers):
+        return None
+    others = numbers.filter(pc.invert(is_odd))
+    times = numbers_as_times(raw.name, column, others, is_required=is_required)
+    if times is None or times.dtype is None:
+        # Amounts are often 0, so a mere resemblance to times only counts if gaps are rare.
+        return times if is_odd.true_count <= RARE * len(numbers) else None
+    if raw.typed:  # a source's read_as= only applies to text
+        raise BadInput(
+            f"{raw.files[0].name}: {raw.name} has times such as {others.drop_null()[0]}, but also "
+            f"{numbers.filter(is_odd)[0]}",
+            "Store an unknown time as null.",
+        )
+    times.read_as_empty(raw, raw.texts().filter(is_odd).unique().to_pylist(), "not a time")
+    return times

@@ -1,0 +1,91 @@
+"""Finds values of linked events that may be written when the event ends, as a rating is."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import numpy as np
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.event_times import companions
+from tondo.app.starter.service.draft.measures import correlation, numbers
+from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.preparing import counted_values
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.features.durations import DAY
+from tondo.training.package.arrays import Floats
+
+_PLANNED = re.compile(r"(^|_)(due|eta)(_|$)|expir|planned|sched|expect|estimat|promis|deadline")
+_FEW, _STANDARD_ERRORS = 0.05, 3
+
+
+def completion_times(table: Table, time: str) -> list[str]:
+    """The times after ``time`` at which a row may have been written again, such as closed_at."""
+    starts, names = numbers(table.columns[time]), []
+    for name, column in table.columns.items():
+        if column.dtype == "time" and not _PLANNED.search(name):
+            delays = numbers(column) - starts
+            if (delays > 0).any() and (delays <= -DAY).sum() <= _FEW * column.known:
+                names.append(name)
+    return names
+
+
+class OpenRows:
+    """The rows of a linked table that had begun, but not ended, when each prediction was made.
+
+    ``keys`` and ``moments`` (µs) describe the predictions. ``period`` names the start and the end.
+    """
+
+    def __init__(
+        self,
+        keys: Sequence[Column],
+        moments: Floats,
+        table: Table,
+        event_keys: Sequence[Column],
+        period: tuple[str, str],
+    ) -> None:
+        start, end = (table.columns[name] for name in period)
+        # A row without an end has not been written again, so it never counts as open.
+        is_later = pc.greater(end.values, start.values).fill_null(False)
+        ends = replace(end, values=pc.if_else(is_later, end.values, start.values))
+        self._begun = Past(keys, moments + 1, event_keys, start)
+        self._ended = Past(keys, moments + 1, event_keys, ends)
+        self._counts = self._begun.count() - self._ended.count()
+        self._end, self._companions = end.name, companions(table, end)
+
+    def leak(self, column: Column, outcomes: Floats) -> str:
+        """Why a column may bring the future into a prediction; "" if nothing suggests that."""
+        is_open = self._counts > 0
+        if not is_open.any():
+            return ""
+        if column.name in self._companions:
+            return f"it tells whether there is a {self._end}, which can come after the prediction"
+        chance = _STANDARD_ERRORS / np.sqrt(is_open.sum())
+        for values in _signals(column):
+            sums = _sums(self._begun, values) - _sums(self._ended, values)
+            means = (sums[is_open] / self._counts[is_open]).round(6)
+            if any(abs(correlation(means, each)) > chance for each in outcomes[is_open].T):
+                return (
+                    f"it may be written at {self._end}, and it predicts the outcome in rows whose "
+                    f"{self._end} was still to come"
+                )
+        return ""
+
+
+def _signals(column: Column) -> Iterator[Floats]:
+    """Whether a value is missing, which text it is, or how high and how extreme a number is."""
+    values = numbers(column)
+    is_missing = np.isnan(values)
+    yield is_missing.astype(np.float64)
+    for text in counted_values(column):
+        yield np.asarray(pc.equal(column.values, text).fill_null(False), np.float64)
+    if column.dtype != "str" and not is_missing.all():
+        known = np.sort(values[~is_missing])
+        ranks = np.where(is_missing, 0, np.searchsorted(known, values) / len(known) - 0.5)
+        yield from (ranks, np.abs(ranks))
+
+
+def _sums(past: Past, values: Floats) -> Floats:
+    return np.asarray(np.nan_to_num(past.mean(values)) * past.count())

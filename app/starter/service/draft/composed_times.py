@@ -1,0 +1,168 @@
+"""Decides whether columns such as year and month are the time of a table's rows, and adds it."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.guidance import Guidance
+from tondo.app.starter.service.draft.measures import count_groups, key_codes, numbers
+from tondo.app.starter.service.draft.other_calendars import other_calendar_notes
+from tondo.app.starter.service.draft.preparing import unused_name
+from tondo.app.starter.service.draft.routes import time_of_events
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.time_parts import (
+    COMBINATIONS,
+    TimeParts,
+    find_parts,
+    parts_of,
+    unit_and_topic,
+    with_time,
+)
+from tondo.features.clock import SystemClock
+from tondo.features.durations import DAY
+
+_ATTRIBUTE = re.compile(
+    r"buil[td]|blt|birth|born|dob|model|found|establish|construct|manufact|remod|renov|vintage"
+    r"|graduat|expir|since"
+)
+_EVENT = re.compile(
+    r"|sold|sales?|order|purchase|transaction|invoice|booking|arrival|visit|event|report(ing)?"
+    r"|obs(ervation)?|survey|period|fiscal"
+)
+_FEWEST_TIMES = 3
+"""One each for training, validation and test."""
+_FEWEST_YEARS, _MOST_KEYS = 10, 8
+
+
+def with_named_parts(table: Table, names: Sequence[str], *, is_main: bool) -> tuple[Table, str]:
+    """The table with the time that ``--time`` names in parts, and its name. Raises BadInput."""
+    units = [unit_and_topic(table.headers.get(name, name))[0] for name in names]
+    if table.columns[names[0]].has_years:
+        units[0] = "year"
+    units = [unit or usual for unit, usual in zip(units, itertools.cycle(COMBINATIONS[0]))]
+    if sorted(units) not in map(sorted, COMBINATIONS):
+        raise BadInput(
+            f"{', '.join(names)} cannot be combined into a time",
+            "Name the year first, then a quarter, a week, or month, day, hour and minute, as in "
+            "--time year,month,day.",
+        )
+    parts = parts_of(table, dict(zip(units, names, strict=True)))
+    if parts.values.known < 0.8 * table.rows:
+        row = int(np.flatnonzero(np.isnan(numbers(parts.values)))[0])
+        example = ", ".join(f"{n} is {table.columns[n].values[row].as_py()!r}" for n in names)
+        raise BadInput(
+            f"many rows of {table.name} have no valid time in {parts}, such as where {example}",
+            "Write years with four digits and months as 1 to 12 or by name, or name other columns.",
+        )
+    if is_main and parts.values.distinct < _FEWEST_TIMES:
+        raise BadInput(
+            f"{table.name} has fewer than {_FEWEST_TIMES} different times in {parts}",
+            "Training, validation and test each need their own. Add rows, or use --time none.",
+        )
+    return _add(table, parts)
+
+
+def with_main_time(
+    table: Table, label: str, time: str, guidance: Guidance, *, is_forecast: bool
+) -> tuple[Table, str]:
+    """The table to learn from and its event time, which is ``time`` if it already has one.
+
+    If it is unclear whether some parts are the time, the user is asked, or else gets a note. For a
+    forecast, which needs a time, that raises BadInput.
+    """
+    candidates = _candidates(table, label)
+    if time:
+        for parts in candidates[:1]:
+            distance = np.abs(numbers(parts.values) - numbers(table.columns[time]))
+            if _is_certain(table, parts) and (distance > 366 * DAY).mean() > 0.2:
+                note = f"Check: if the time of a row is in {parts}, not {time}, add"
+                table = replace(table, notes=[*table.notes, f"{note} {parts.option()}."])
+        return table, time
+    for parts in candidates:
+        if _is_certain(table, parts):
+            return _add(table, parts, "If that is not when a row happened, add --time none.")
+    if not candidates:
+        return table, ""
+    parts = candidates[0]
+    doubt = f"{table.name} may have the time of its rows in {parts}"
+    if parts.values.distinct < _FEWEST_TIMES:
+        note = f"Check: {doubt}, but too few times to test on the newest. The score is for these."
+    elif guidance.confirms(f"{doubt}. Is that when a row happened?"):
+        return _add(table, parts)
+    elif is_forecast:
+        raise BadInput(f"{doubt}, and --ahead needs a time", f"If so, add {parts.option()}.")
+    else:
+        note = (
+            f"Check: {doubt}. If so, add {parts.option()}: rows are now split at random, so the "
+            "score may be too high for later ones."
+        )
+    return replace(table, notes=[*table.notes, note]), ""
+
+
+def with_linked_time(table: Table) -> Table:
+    """A linked table with the time that it has in parts, or with a note if that is unclear."""
+    candidates = [] if time_of_events(table) else _candidates(table, "")
+    for parts in candidates:
+        if _is_certain(table, parts):
+            hint = f"If that is not when a row happened, add --time {table.name}=none."
+            return _add(table, parts, hint)[0]
+    notes = [
+        f"Check: if {table.name} has the time of its rows in {parts}, add "
+        f"{parts.option(table.name)}, so that later rows do not count."
+        for parts in candidates[:1]
+    ]
+    return replace(table, notes=[*table.notes, *notes])
+
+
+def _add(table: Table, parts: TimeParts, hint: str = "") -> tuple[Table, str]:
+    name = unused_name("event_time", {*table.columns, *table.left_out})
+    notes = [f"The time of {table.name} is taken from {parts}. {hint}"] if hint else []
+    notes += other_calendar_notes(table, parts)
+    if missing := table.rows - parts.values.known:
+        notes.append(f"{missing:,} rows of {table.name} have no valid time, and are not used.")
+    return replace(with_time(table, name, parts), notes=[*table.notes, *notes]), name
+
+
+def _candidates(table: Table, label: str) -> list[TimeParts]:
+    """The times in parts that are not named like an attribute, the most exact first."""
+    candidates = [
+        parts
+        for parts in find_parts(table, [name for name in table.columns if name != label])
+        if parts.values.distinct > 1 and not _ATTRIBUTE.search(parts.topic)
+    ]
+    return sorted(candidates, key=lambda parts: (-len(parts.columns), -parts.values.distinct))
+
+
+def _is_certain(table: Table, parts: TimeParts) -> bool:
+    """A year alone may be a car's model year, unless the same things are measured in each."""
+    times = parts.values
+    is_usable = times.distinct >= _FEWEST_TIMES and times.times.max() <= SystemClock().now()
+    if not (is_usable and table.is_complete and _EVENT.fullmatch(parts.topic)):
+        return False
+    year, *others = parts.columns.values()
+    # One mean that fills the gaps makes no decimal years, and a "time" of 1987.3 may be seconds.
+    has_fractions = len(np.unique(numbers(table.columns[year]) % 1)) > _FEWEST_TIMES and (
+        "year" in parts.columns or year != "time"
+    )
+    return bool(others or parts.topic or has_fractions) or _is_panel(table, year)
+
+
+def _is_panel(table: Table, year: str) -> bool:
+    """Whether the table is one or more series with a row for most of its years."""
+    years = table.columns[year]
+    if years.is_unique:
+        steps = np.diff(np.sort(numbers(years)))
+        return table.rows >= _FEWEST_YEARS and bool((steps == steps.min()).mean() > 0.9)
+    names = [n for n, c in table.columns.items() if c.is_key and n != year and c.distinct > 1]
+    names = [n for n in names if table.columns[n].distinct <= table.rows / 2][:_MOST_KEYS]
+    for key in (*itertools.combinations(names, 1), *itertools.combinations(names, 2)):
+        is_full = table.rows >= 0.6 * years.distinct * count_groups(key_codes(table, key))
+        if is_full and count_groups(key_codes(table, [*key, year])) >= 0.98 * table.rows:
+            return True
+    return False

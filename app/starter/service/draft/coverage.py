@@ -1,0 +1,156 @@
+"""Points out tables and columns that cover only a part of the time that the model learns from."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.measures import Ints, Mask, is_number, matching_rows, numbers
+from tondo.app.starter.service.draft.periods import labeled_times
+from tondo.app.starter.service.draft.preparing import columns_of
+from tondo.app.starter.service.draft.sentinels import real_times
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.time_parts import is_calendar_part
+from tondo.app.starter.service.draft.views import Facts
+from tondo.features.durations import DAY
+from tondo.features.reading.file_ranges import differ_in_scale
+from tondo.features.reading.value_changes import abrupt_change
+from tondo.training.package.arrays import Floats
+
+_NOTABLE = 0.03
+"""The share of the rows, or of the time, that a hole must cover."""
+_IMPROBABLE = 1e-9
+_SLICES, _SLICE_ROWS, _CUTS = 20, 30, 25
+
+
+def coverage_notes(choices: Choices) -> Iterator[str]:
+    """Warnings about periods without rows, without matches, without values or in another unit."""
+    main, time = choices.main, choices.time
+    if not time or not len(predictions := labeled_times(main.columns[time], choices.outcome)):
+        return
+    predictions = real_times(predictions)
+    yield from _hole_notes(main, time, predictions)
+    ids = [*choices.categories, *(name for view in choices.views for name in view.columns)]
+    past = [n for each in choices.histories if each.table.name == main.name for n in each.numbers]
+    yield from _column_notes(main, time, [choices.outcome.column.name, *choices.inputs, *past], ids)
+    for view in choices.views:
+        table = view.table
+        if isinstance(view, Facts):
+            rows = matching_rows(columns_of(main, view.columns), columns_of(table, view.keys))
+            if period := _longest_run(numbers(main.columns[time]), rows < 0):
+                yield (
+                    f"Check: {table.name} has no match for the rows of {main.name} {period}. If "
+                    "its export is incomplete, their features are wrongly empty."
+                )
+        else:
+            yield from _hole_notes(table, view.time, predictions)
+            if table.name != main.name:
+                names = [*view.numbers, *view.categories]
+                yield from _column_notes(table, view.time, names, [*view.keys])
+
+
+def _hole_notes(table: Table, time: str, predictions: Ints) -> Iterator[str]:
+    """A warning if a table starts late, ends early, or pauses much longer than it usually does."""
+    times = np.unique(real_times(table.columns[time].times))
+    if len(times) < 2:
+        return
+    gaps = np.diff(times)
+    first, last = predictions[0], predictions[-1]
+    # Nights and weekends recur, so they are among the usual gaps.
+    usual = np.sort(gaps)[max(len(gaps) // 2, len(gaps) - 6)]
+    is_regular = usual < 1.2 * gaps.min()
+    shortest = max((1.5 if is_regular else 4) * usual, _NOTABLE * (last - first))
+    holes = []
+    if times[0] - first > shortest and (predictions < times[0]).mean() > _NOTABLE:
+        holes.append(f"before {_date(times[0])}")
+    overlaps = np.minimum(times[1:], last) - np.maximum(times[:-1], first)
+    for index in np.flatnonzero(overlaps > shortest)[:3]:
+        holes.append(f"between {_date(times[index])} and {_date(times[index + 1])}")
+    if last - times[-1] > shortest and (predictions > times[-1]).mean() > _NOTABLE:
+        holes.append(f"after {_date(times[-1])}")
+    if holes:
+        yield (
+            f"Check: {table.name} has no rows {' or '.join(holes)}, but the labels run from "
+            f"{_date(first)} to {_date(last)}. If its export is incomplete, its counts are too low "
+            "and its latest values stale: add the missing rows, and run init again."
+        )
+
+
+def _column_notes(table: Table, time: str, names: list[str], ids: list[str]) -> Iterator[str]:
+    times, changes = numbers(table.columns[time]), []
+    rows = np.flatnonzero(is_plausible(times))
+    rows = rows[np.argsort(times[rows], kind="stable")]
+    for column in columns_of(table, [*dict.fromkeys([*names, *ids])]):
+        is_id = column.name in ids
+        change = ""
+        if period := _longest_run(times, np.asarray(column.values.is_null(nan_is_null=True))):
+            change = f"is empty in all rows {period}"
+        elif is_number(column) and not is_id:
+            change = _scale_change(times, numbers(column))
+        change = change or _largest_change(times[rows], column.values.take(rows), is_id=is_id)
+        if change and not is_calendar_part(column.name):
+            changes.append(f"{column.name} {change}")
+    if changes:
+        yield (
+            f"Check: in {table.name}, {'; '.join(changes)}. If the way of recording it has "
+            "changed, correct the file."
+        )
+
+
+def _largest_change(times: Floats, values: pa.Array, *, is_id: bool) -> str:
+    """Describes the most abrupt change in values that are sorted by time; "" if there is none."""
+    cuts = np.unique(np.searchsorted(times, times[:: max(1, len(times) // _CUTS)]))
+    width, changes = len(times) // 5, []
+    for cut in cuts:
+        # The change lies anywhere near a cut, so the rows next to it are skipped.
+        end = min(len(times), cut + len(times) // _CUTS)
+        start = np.searchsorted(times, times[max(0, cut - width)])
+        stop = np.searchsorted(times, times[min(len(times) - 1, end + width)], "right")
+        if change := abrupt_change(values[start:cut], values[end:stop], is_id=is_id):
+            changes.append((change.size, f"{change.text} around {_date(times[cut])}"))
+    return max(changes)[1] if changes else ""
+
+
+def _longest_run(times: Floats, is_missing: Mask) -> str:
+    """The longest period in which all rows lack something; "" if chance explains it."""
+    is_timed = is_plausible(times)
+    times, is_missing = times[is_timed], is_missing[is_timed]
+    if is_missing.all() or not is_missing.any():
+        return ""
+    known, missing = np.unique(times[~is_missing]), times[is_missing]
+    missing = missing[~np.isin(missing, known)]
+    if not len(missing):
+        return ""
+    runs = np.searchsorted(known, missing)
+    run = missing[runs == np.bincount(runs).argmax()]
+    if len(run) < _NOTABLE * len(times) or is_missing.mean() ** len(run) > _IMPROBABLE:
+        return ""
+    return f"from {_date(run.min())} to {_date(run.max())}"
+
+
+def _scale_change(times: Floats, values: Floats) -> str:
+    """Describes a lasting jump in the size of the values; "" if there is none."""
+    rows = np.flatnonzero(is_plausible(times) & (np.abs(values) > 0))
+    count = min(_SLICES, len(rows) // _SLICE_ROWS)
+    if count < 3:
+        return ""
+    slices = np.array_split(rows[np.argsort(times[rows], kind="stable")], count)
+    # The change falls into some slice, so its neighbors are compared, too.
+    for before, after in (*pairwise(slices), *zip(slices, slices[2:], strict=False)):
+        old, new = np.abs(values[before]), np.abs(values[after])
+        is_later = times[before[0]] < times[before[-1]] and times[after[0]] < times[after[-1]]
+        if is_later and (differ_in_scale(old, new) or differ_in_scale(new, old)):
+            return (
+                f"jumps from about {np.median(old):,.6g} to {np.median(new):,.6g} around "
+                f"{_date(times[after[0]])}"
+            )
+    return ""
+
+
+def _date(time: float) -> str:
+    return str(np.datetime64(int(time // DAY), "D"))

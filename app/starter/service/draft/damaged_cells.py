@@ -1,0 +1,90 @@
+"""Names cells that can be read but look damaged: ids that lost digits, and absurd numbers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding
+from tondo.app.starter.service.draft.key_names import may_say_id
+from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.features.reading.names import is_named_like_an_id
+
+LARGEST_NUMBER = float(np.finfo(np.float32).max)
+"""Models compute with 32-bit floats."""
+SCIENTIFIC = r"^\s*\d(?:[.,]\d+)?[eE]\+?\d\d?\s*$"
+ROUNDED = r"^\s*\d(?:[.,]\d{1,10})?[eE]\+[1-9]\d\s*$"
+"""How a spreadsheet shortens a long number."""
+EXPORT_IN_FULL = "Export the column again as text, with all its digits."
+
+
+def first_cell(raw: RawColumn, pattern: str) -> str:
+    """Names the first cell that matches a regular expression; "" if none does."""
+    for part in raw.parts:
+        if (index := pc.index(pc.match_substring_regex(part.texts, pattern), True).as_py()) >= 0:
+            text = part.texts[index].as_py()
+            return f"{part.file}, row {part.rows[index]}: {raw.name} is {text!r}"
+    return ""
+
+
+def damaged_code_notes(raw: RawColumn, finding: Finding) -> Iterator[str]:
+    """Notes on codes that were rounded, or that occur in two forms, such as 000142 and 142."""
+    if finding.dtype != "str" or not raw.parts:
+        return
+    if cell := first_cell(raw, ROUNDED):
+        yield (
+            f"Check: {cell}, which a spreadsheet seems to have rounded. It is read as text, so "
+            f"different ids may be merged, and links by it may fail. {EXPORT_IN_FULL}"
+        )
+    texts = raw.texts().drop_null().unique()
+    texts = texts.filter(pc.invert(pc.is_in(texts, pa.array([*finding.read_as], pa.string()))))
+    unpadded = pc.replace_substring_regex(texts, r"^'?([\pL_-]*)0*(\d+)(?:\.0)?$", r"\1\2")
+    yield from _variant_notes(raw, texts, unpadded, least=1)
+    if is_named_like_an_id(raw.name):  # a few random ids differ only in case by chance
+        yield from _variant_notes(raw, texts, pc.utf8_lower(texts), max(1, RARE * len(texts)))
+
+
+def _variant_notes(raw: RawColumn, texts: pa.Array, plain: pa.Array, least: float) -> Iterator[str]:
+    """A note if enough of the distinct ``texts`` have the same ``plain`` form as another."""
+    forms, counts = plain.value_counts().flatten()
+    shared = forms.filter(pc.greater(counts, 1))
+    if len(shared) >= least:
+        first, second = texts.filter(pc.equal(plain, shared[0]))[:2].to_pylist()
+        more = f", as do {len(shared) - 1:,} more such pairs" if len(shared) > 1 else ""
+        yield (
+            f"Check: {raw.place_of(second)}: {raw.name} has {second!r} besides {first!r} "
+            f"({raw.place_of(first)}). They stay apart{more}. If they mean the same, correct the "
+            "file and run init again."
+        )
+
+
+def huge_number_notes(file: str, rows: pa.Table) -> Iterator[str]:
+    """A note for each column of a file that has infinite or absurdly large numbers."""
+    for name, values in zip(rows.column_names, rows.columns, strict=True):
+        if not pa.types.is_floating(values.type):
+            continue
+        floats = values.to_numpy()
+        if len(huge := np.flatnonzero(np.abs(floats) > LARGEST_NUMBER)):
+            cells = ", ".join(f"{floats[row]:g} in row {row + 1}" for row in huge[:3])
+            more = f" (and {len(huge) - 3:,} more)" if len(huge) > 3 else ""
+            yield (
+                f"Check: {file}: {name} is {cells}{more}. Such numbers are too large for a model, "
+                "and spoil sums and means. Correct or empty those cells, and run init again."
+            )
+
+
+def fractional_id_notes(file: str, rows: pa.Table) -> Iterator[str]:
+    """A note for each id that has some fractions left, as a Parquet column of floats may."""
+    for name, values in zip(rows.column_names, rows.columns, strict=True):
+        if pa.types.is_floating(values.type) and may_say_id(name):
+            floats = values.to_numpy()
+            fractions = np.flatnonzero(np.floor(floats) < floats)
+            if 0 < len(fractions) <= (1 - MOSTLY) * (len(values) - values.null_count):
+                yield (
+                    f"Check: {file}, row {fractions[0] + 1}: {name} is {floats[fractions[0]]}, so "
+                    "the column is read as a quantity, and links nothing. If it is an id, correct "
+                    "its fractions and run init again."
+                )

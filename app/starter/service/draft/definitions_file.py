@@ -1,0 +1,317 @@
+"""Writes the definitions.py of a drafted project."""
+
+from __future__ import annotations
+
+import keyword
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+
+from tondo.app.starter.service.draft.calendar_features import calendar_features, repeats_part
+from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.clock_changes import MARGIN, moves_with_clocks
+from tondo.app.starter.service.draft.key_names import row_name, subject
+from tondo.app.starter.service.draft.measures import is_unique
+from tondo.app.starter.service.draft.preparing import unused_name
+from tondo.app.starter.service.draft.reading_options import reading_options
+from tondo.app.starter.service.draft.source_text import WIDTH, literal, word
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.views import Facts, History
+from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, duration
+from tondo.features.reading.preview import python_type
+from tondo.features.windows import default_hop
+
+_UNITS = (
+    ("days", DAY),
+    ("hours", HOUR),
+    ("minutes", MINUTE),
+    ("seconds", SECOND),
+    ("milliseconds", MILLISECOND),
+)
+_TO_PREDICT = "  # what the model predicts"
+_PLUS_MARGIN = " + DST_MARGIN"
+_MARGIN_DEFINITION = f"""\
+# When the clocks change, a day has 23 or 25 hours. With this margin and hourly hops, lags and
+# windows cover the same number of dates all year.
+DST_MARGIN = f.hours({MARGIN // HOUR})"""
+_IMPORTED = ("f", "datetime", "str", "int", "float", "bool", "list", "dict")
+Feature = tuple[str, str]
+"""The name of a feature, and its expression as Python source."""
+
+
+class DefinitionsFile:
+    """The definitions for predicting the column ``name``.
+
+    ``text`` is their source. ``view_names`` has the name of each of the choices' views.
+    """
+
+    def __init__(self, choices: Choices, name: str) -> None:
+        self._choices = choices
+        self._taken = {*keyword.kwlist, *_IMPORTED, f"this_{name}", f"{name}_inputs"}
+        self._sources = {table: self._new_name(table) for table in choices.sources()}
+        self._taken |= set(self._sources)
+        self._entities: dict[tuple[str, str], str] = {}
+        self._views: dict[str, str] = {}
+        self._needs_margin = choices.ahead % DAY == 0 and moves_with_clocks(
+            choices.main, choices.time
+        )
+        self.view_names = [self._view(view) for view in choices.views]
+        parts = [f'{n} = f.Entity("{n}", {text})' for (text, _), n in self._entities.items()]
+        parts += [self._source(table, time) for table, time in choices.sources().values()]
+        parts += [f'{n} = f.FeatureView(\n    "{n}",\n{text})' for text, n in self._views.items()]
+        members = [*self._members()]
+        if request := _request(choices, name):
+            parts.append(request)
+            members.append(f"this_{name}")
+        lag = _span(choices.ahead) if choices.ahead else ""
+        lag += _PLUS_MARGIN if lag and self._needs_margin else ""
+        parts.append(_service(f"{name}_inputs", members, lag))
+        if any(_PLUS_MARGIN in part for part in parts):
+            parts.insert(0, _MARGIN_DEFINITION)
+        dated = "from datetime import datetime\n\n" if "datetime" in "\n".join(parts) else ""
+        title = f'"""What is known when {name} is predicted."""'
+        self.text = "\n\n".join([title, f"{dated}import tondo.features as f", *parts]) + "\n"
+
+    def _new_name(self, *wishes: str) -> str:
+        """The first of some names that no keyword or other definition has."""
+        free = (word(wish) for wish in wishes if word(wish) not in self._taken)
+        name = next(free, "") or unused_name(word(wishes[-1]), self._taken)
+        self._taken.add(name)
+        return name
+
+    def _entity(self, view: History | Facts) -> str:
+        keys = [literal(key) for key in view.keys]
+        types = [python_type(view.table.columns[key].dtype) for key in view.keys]
+        if len(keys) > 1:
+            text = f"key=({', '.join(keys)}), type=({', '.join(types)})"
+        else:
+            text = f"key={keys[0]}" + ("" if types == ["str"] else f", type={types[0]}")
+        topic = _topic(view.keys, view.table)
+        if (text, topic) not in self._entities:
+            self._entities[text, topic] = self._new_name(topic, f"{topic}_entity")
+        return self._entities[text, topic]
+
+    def _source(self, table: Table, time: str) -> str:
+        lines = [f'"{table.name}"', f'table="lake.{table.name}"']
+        lines += [f"event_time={literal(time)}"] if time else []
+        lines += reading_options(table)
+        is_main = table.name == self._choices.main.name
+        label = self._choices.outcome.column.name if is_main else ""
+        schema = [
+            f"{literal(name)}: {python_type(dtype)},{_TO_PREDICT if name == label else ''}"
+            for name, dtype in table.schema().items()
+        ]
+        body = "".join(f"    {line},\n" for line in lines)
+        columns = "".join(f"        {line}\n" for line in schema)
+        return f"{self._sources[table.name]} = f.Source(\n{body}    schema={{\n{columns}    }},\n)"
+
+    def _view(self, view: History | Facts) -> str:
+        """Defines a view, unless another link to the same table has already; returns its name."""
+        has_daily_windows = (
+            self._needs_margin
+            and isinstance(view, History)
+            and max(view.windows, default=0) >= DAY
+            and moves_with_clocks(view.table, view.time)
+        )
+        # The margin of a lag already moves both ends of a window.
+        margin = _PLUS_MARGIN if has_daily_windows and not self._choices.ahead else ""
+        if isinstance(view, Facts):
+            features = _facts(view)
+        elif view.table.name == self._choices.main.name:
+            features = _own_history(view, margin, is_ahead=bool(self._choices.ahead))
+        else:
+            features = _linked_history(
+                view, margin, is_own=is_unique(self._choices.main, view.columns)
+            )
+        head = f"    entity={self._entity(view)},\n    source={self._sources[view.table.name]},\n"
+        if has_daily_windows and isinstance(view, History):
+            head += f"    hop={_span(min(HOUR, default_hop(min(view.windows))))},\n"
+        text = f"{head}    features={{\n{_pairs(features)}    }},\n"
+        if text not in self._views:
+            topic = _topic(view.keys, view.table)
+            wishes = [f"{topic}_facts"] if isinstance(view, Facts) else []
+            self._views[text] = self._new_name(*wishes, f"{topic}_{view.table.name}")
+        return self._views[text]
+
+    def _members(self) -> Iterator[str]:
+        """The views for the service, under a role where the key has another name."""
+        uses = Counter(self.view_names)
+        for view, name in zip(self._choices.views, self.view_names, strict=True):
+            pairs = [(k, c) for k, c in zip(view.keys, view.columns, strict=True) if k != c]
+            if not pairs:
+                yield name
+                continue
+            role = name
+            if uses[name] > 1:
+                kind = "facts" if isinstance(view, Facts) else view.table.name
+                role = self._new_name(f"{_topic(view.columns, self._choices.main)}_{kind}")
+            key = ", ".join(f"{literal(key)}: {literal(column)}" for key, column in pairs)
+            arguments = f'"{role}", key={{{key}}}'
+            if len(f"{name}.as_({arguments}),") > WIDTH:
+                arguments = f"\n            {arguments}\n        "
+            yield f"{name}.as_({arguments})"
+
+
+def _topic(keys: Sequence[str], table: Table) -> str:
+    """The entity name for these keys: ``customer`` for ``customer_id`` or ``customers.id``."""
+    return "_".join(word(subject(key) or row_name(table.name)) for key in keys)
+
+
+def count_name(history: History) -> str:
+    """The name of the feature that counts the events of a history."""
+    return f"count{_period(history)[0]}"
+
+
+def _period(history: History, margin: str = "") -> tuple[str, str]:
+    """The suffix for names, and the call, of the window in which a history is aggregated."""
+    return _over(history.windows[0], margin) if history.windows else ("", "")
+
+
+def _over(window: int, margin: str) -> tuple[str, str]:
+    return f"_{duration(window).replace(' ', '')}", f".over({_span(window)}{margin})"
+
+
+def _own_history(history: History, margin: str, *, is_ahead: bool) -> Iterator[Feature]:
+    length, over = _period(history, margin)
+    yield count_name(history), f"f.count(){over}"
+    for name in history.numbers:
+        yield f"{name}_mean{length}", f"f.mean({_column(name)}){over}"
+        if is_ahead:
+            yield f"{name}_last", f"f.last({_column(name)})"
+    for name, values in history.categories.items():
+        for value in values:
+            condition = f"{_column(name)} == {literal(value)}"
+            yield f"{name}_{value}_share{length}", f"f.mean({condition}){over}"
+        yield f"{name}_last", f"f.last({_column(name)})"
+
+
+def _linked_history(history: History, margin: str, *, is_own: bool) -> Iterator[Feature]:
+    """``is_own`` says that each entity is predicted once.
+
+    Otherwise a count of all its events would mainly tell how late in the data a row is.
+    """
+    for length, over in (_over(window, margin) for window in history.windows):
+        yield f"count{length}", f"f.count(){over}"
+    if is_own or not history.windows:
+        yield "count", "f.count()"
+    length, over = _period(history, margin)
+    if over:
+        yield from _days_since(history.time, f"last_{history.time}")
+    for name in history.numbers:
+        if over:
+            yield f"{name}_mean{length}", f"f.mean({_column(name)}){over}"
+        yield f"{name}_mean", f"f.mean({_column(name)})"
+        if history.table.columns[name].dtype != "bool":
+            yield f"{name}_sum{length}", f"f.sum({_column(name)}){over}"
+        yield f"{name}_last", f"f.last({_column(name)})"
+    for name, values in history.categories.items():
+        for value in values:
+            condition = f"{_column(name)} == {literal(value)}"
+            yield f"{name}_{value}_count{length}", f"f.count().where({condition}){over}"
+            yield f"{name}_{value}_share", f"f.mean({condition})"
+        yield f"{name}_last", f"f.last({_column(name)})"
+
+
+def _facts(facts: Facts) -> Iterator[Feature]:
+    if not facts.features:
+        yield "is_listed", f"f.last({_column(facts.keys[0])}.is_not_null())"
+    has_versions = bool(facts.time) and not is_unique(facts.table, facts.keys)
+    for name in facts.features:
+        column = facts.table.columns[name]
+        feature, value = name, _value(name, facts.categories)
+        if column.dtype.startswith("list"):
+            feature, value = f"{name}_length", f"{_column(name)}.length()"
+        if has_versions and column.values.null_count:
+            yield from _current_value(feature, value)
+        else:
+            yield feature, f"f.last({value})"
+        if column.dtype == "time":
+            yield _age(name)
+
+
+def _current_value(name: str, value: str) -> Iterator[Feature]:
+    """``last`` alone would skip a blank, and return the value of an expired version."""
+    latest, is_set = word(f"{name}_last_set"), word(f"{name}_is_set")
+    yield latest, f"f.last({value})"
+    yield is_set, f"f.last({value}.is_not_null())"
+    yield name, f'f.when(f.ref("{is_set}")).then(f.ref("{latest}")).otherwise(None)'
+
+
+def _days_since(time: str, name: str) -> Iterator[Feature]:
+    yield name, f"f.last({_column(time)})"
+    yield _age(name)
+
+
+def _age(name: str) -> Feature:
+    return f"days_since_{name}", f'(f.query_time() - f.ref("{word(name)}")) / f.days(1)'
+
+
+def _request(choices: Choices, name: str) -> str:
+    """The view of what requests bring, and of their time."""
+    features = [*request_features(choices)]
+    if choices.time:
+        own = {feature for feature, _ in features}
+        calendar = calendar_features(choices.main, choices.time)
+        for part, text in calendar.items():
+            if part not in own:
+                features.append((part, text))
+            elif not repeats_part(choices.main, choices.time, part):
+                features.append((f"{part}_of_request", text))
+    if not features:
+        return ""
+    types = {n: python_type(choices.main.columns[n].dtype) for n in choices.inputs}
+    fields = "".join(f"        {literal(n)}: {t},\n" for n, t in types.items())
+    request = f"{{\n{fields}    }}" if fields else "{}"
+    return (
+        f'this_{name} = f.RequestView(\n    "this_{name}",\n    request={request},\n'
+        f"    features={{\n{_pairs(features)}    }},\n)"
+    )
+
+
+def request_features(choices: Choices) -> Iterator[Feature]:
+    """A feature for each input."""
+    for name in choices.inputs:
+        column = choices.main.columns[name]
+        if column.dtype == "time":
+            yield f"days_since_{word(name)}", f"(f.query_time() - {_column(name)}) / f.days(1)"
+        elif column.dtype.startswith("list"):
+            yield f"{word(name)}_length", f"{_column(name)}.length()"
+        else:
+            yield word(name), _value(name, choices.categories)
+
+
+def _service(name: str, members: Sequence[str], lag: str) -> str:
+    lag = f", lag={lag}" if lag else ""
+    service = f'{name} = f.FeatureService("{name}", [{", ".join(members)}]{lag})'
+    if len(service) <= WIDTH:
+        return service
+    lines = "".join(f"        {member},\n" for member in members)
+    more = f"    {lag[2:]},\n" if lag else ""
+    return f'{name} = f.FeatureService(\n    "{name}",\n    [\n{lines}    ],\n{more})'
+
+
+def _column(name: str) -> str:
+    return f"f.col({literal(name)})"
+
+
+def _value(name: str, categories: Sequence[str]) -> str:
+    """A column as the model reads it: the size of a numbered id means nothing, so that is text."""
+    return f"{_column(name)}.cast(str)" if name in categories else _column(name)
+
+
+def _pairs(features: Iterable[Feature]) -> str:
+    """The entries of a dict. Different columns may give the same name, which is then numbered."""
+    named: dict[str, str] = {}
+    for name, expression in features:
+        named[unused_name(word(name), named)] = expression
+    return "".join(_entry(name, expression) for name, expression in named.items())
+
+
+def _entry(name: str, expression: str) -> str:
+    if len(f'"{name}": {expression},') <= WIDTH:
+        return f'        "{name}": {expression},\n'
+    return f'        "{name}": (\n            {expression}\n        ),\n'
+
+
+def _span(window: int) -> str:
+    unit, size = next((u, s) for u, s in _UNITS if window % s == 0)
+    return f"f.{unit}({window // size})"

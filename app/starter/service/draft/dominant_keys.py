@@ -1,0 +1,50 @@
+"""Points out values of a key, such as -1 or guest, that probably stand for nobody."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.tables import Column
+
+_PLACEHOLDER = (
+    r"(?i)^\s*(?:-1|-9+|null|none|nan|#?n/a|\\N|unknown|undefined|guest|anonymous|[-?])\s*$"
+)
+_FEWEST_VALUES, _FEWEST_ROWS, _MOST_PLACEHOLDERS = 5, 20, 3
+_LEAP, _LARGE_SHARE = 5, 0.25
+
+
+def dominant_key_notes(choices: Choices) -> Iterator[str]:
+    """A note for each key of a view, or of the split, that has such values."""
+    keys = [(choices.main, choices.by)] if len(choices.by) == 1 else []
+    for view in choices.views:
+        keys += [(choices.main, view.columns), (view.table, view.keys)]
+    columns = {(table.name, name): table.columns[name] for table, key in keys for name in key}
+    for (table, name), column in columns.items():
+        if counts := _suspicious_values(column):
+            yield (
+                f"Check: {name} of {table} is {' or '.join(map(repr, counts))} in "
+                f"{sum(counts.values()):,} of {len(column.values):,} rows, and is used like any "
+                f"other {name}. If that is a placeholder, it ties unrelated rows together: empty "
+                "those cells and run init again."
+            )
+
+
+def _suspicious_values(column: Column) -> dict[object, int]:
+    """The rows of each value that is far more frequent than the rest, or says that it is none."""
+    if not column.is_key or column.distinct < _FEWEST_VALUES:
+        return {}
+    values, rows = column.values.drop_null().value_counts().flatten()
+    order = np.argsort(-np.asarray(rows), kind="stable")
+    values, counts = values.take(order), np.asarray(rows)[order]
+    is_named = np.asarray(pc.match_substring_regex(values.cast(pa.string()), _PLACEHOLDER))
+    is_dominant = counts >= max(_LARGE_SHARE * column.known, _LEAP * float(np.median(counts)))
+    # Popularity falls off gradually, whereas a placeholder is a leap above the next value.
+    for rank in range(1, min(_MOST_PLACEHOLDERS, len(counts) // _FEWEST_VALUES) + 1):
+        is_dominant[:rank] |= counts[rank - 1] >= _LEAP * counts[rank]
+    is_suspicious = (is_dominant & (counts >= _FEWEST_ROWS)) | (is_named & (counts > 1))
+    return {values[int(n)].as_py(): int(counts[n]) for n in np.flatnonzero(is_suspicious)}

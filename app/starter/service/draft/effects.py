@@ -1,0 +1,85 @@
+"""Refuses a ``--link``, ``--key`` or ``--keep`` that would have no effect on the project."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.further_links import joined_with
+from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
+from tondo.app.starter.service.draft.routes import Routes
+from tondo.app.starter.service.draft.screening import Screening
+from tondo.app.starter.service.draft.views import Facts, History
+
+
+def require_links(guidance: Guidance, routes: Routes, unused: Mapping[str, str]) -> None:
+    """Raises BadInput unless each named link leads to a table that the model reads from."""
+    useful = set(routes.previous) - set(unused)
+    for name in reversed(routes.previous):
+        if name in useful:
+            useful.add(routes.previous[name])
+    for source, target in guidance.links:
+        # Two columns are also connected if both are joined with a third.
+        joined = joined_with(source, routes.followed)
+        if target in joined and any(b in joined and b[0] in useful for _, b in routes.followed):
+            continue
+        tables = [target[0], source[0]]
+        reasons = [f"{n} is not used, because {unused[n]}." for n in tables if n in unused]
+        ways = [
+            f"{b[0]} is joined by {'.'.join(a)}={'.'.join(b)}."
+            for a, b in routes.followed
+            if b[0] in tables
+        ]
+        other = "Leave out this option, or remove another link with --link TABLE.COLUMN=none."
+        raise BadInput(
+            f"--link {'.'.join(source)}={'.'.join(target)} would have no effect",
+            " ".join(
+                [*reasons, "Otherwise, leave out this option."] if reasons else [*ways, other]
+            ),
+        )
+
+
+def require_key(
+    guidance: Guidance,
+    whole_key: Sequence[str],
+    by: Sequence[str],
+    views: Sequence[History | Facts],
+) -> None:
+    """Raises BadInput unless the named key splits the rows or, with its tenant, keys a view."""
+    has_view = any(set(view.columns) == set(whole_key) for view in views)
+    if guidance.key and set(guidance.key) != set(by) and not has_view:
+        raise BadInput(
+            f"--key {','.join(guidance.key)} would have no effect, because no two rows share it",
+            "Name who or what several rows are about, or leave out --key.",
+        )
+
+
+def require_kept(
+    guidance: Guidance,
+    inputs: Collection[ColumnName],
+    views: Sequence[History | Facts],
+    screening: Screening,
+    unused: Mapping[str, str],
+) -> None:
+    """Raises BadInput unless the model reads every column and table that is to be kept."""
+    read = {screening.label(*column) for column in (*inputs, *_columns(views))}
+    for table, name in sorted(guidance.keep):
+        label = screening.label(table, name)
+        if table in unused:
+            why = f"{table} is not used, because {unused[table]}. Otherwise, leave"
+        elif not name or label in read:
+            continue
+        elif label in screening.left_out:
+            why = f"{label} is left out, because {screening.left_out[label]}. Otherwise, leave"
+        else:
+            why = (
+                "Keys and event times are not features, and ids, times, constants and free text "
+                "are not aggregated. Leave"
+            )
+        raise BadInput(f"--keep {label} would have no effect", f"{why} out this option.")
+
+
+def _columns(views: Sequence[History | Facts]) -> Iterator[ColumnName]:
+    for view in views:
+        names = view.features if isinstance(view, Facts) else [*view.numbers, *view.categories]
+        yield from ((view.table.name, name) for name in names)

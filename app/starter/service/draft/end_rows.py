@@ -1,0 +1,75 @@
+"""Recognizes a value of an entity that was taken from the outcome of its last or first row.
+
+A value that was fixed in advance says about as much about one of an entity's rows as about the
+others. A current status says much more about the last.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import Ints, key_codes, numbers
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.training.leaks import TOO_GOOD, explained
+
+_FEWEST_ROWS, _MOST_ROWS = 30, 50_000
+
+
+class EndRows:
+    """The labeled rows of the entities that have several, in the order of time or of the file.
+
+    The columns that its methods take have a value for each row of the table.
+    """
+
+    def __init__(self, table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) -> None:
+        codes, outcomes = key_codes(table, key), outcome.numbers()
+        times = numbers(table.columns[time]) if time else np.zeros(table.rows)
+        rows = np.flatnonzero((codes >= 0) & ~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
+        rows = rows[np.bincount(codes[rows])[codes[rows]] > 1]
+        rows = rows[np.lexsort((times[rows], codes[rows]))][:_MOST_ROWS]
+        if outcome.answer == "value":  # ranks, so that a few large values decide nothing
+            outcomes = np.searchsorted(np.sort(outcomes[rows, 0]), outcomes).astype(np.float64)
+        is_last, is_first = (
+            np.diff(codes[rows], append=-1) != 0,
+            np.diff(codes[rows], prepend=-1) != 0,
+        )
+        self._ends = {
+            "last": (rows[is_last], rows[~is_last]),
+            "first": (rows[is_first], rows[~is_first]),
+        }
+        self._outcomes, self._outcome, self._key = outcomes, outcome, " and ".join(key)
+
+    def reason(self, column: Column) -> str:
+        """Why a column is a copy of one row's outcome; "" if it is none."""
+        for name, (ends, others) in self._ends.items():
+            if self._evidence(ends) < _FEWEST_ROWS:
+                continue
+            share = self._explained(column, ends)
+            if share > TOO_GOOD and self._explained(column, others) < share - 0.1:
+                label = self._outcome.column.name
+                return f"it gives away {label} of the {name} row with the same {self._key}"
+        return ""
+
+    def warning(self, column: Column) -> str:
+        """A warning for a column that says much more about the last rows than about the others."""
+        last, earlier = self._ends["last"]
+        rows = min(self._evidence(last), self._evidence(earlier))
+        if rows < _FEWEST_ROWS:
+            return ""
+        new, old = self._explained(column, last), self._explained(column, earlier)
+        if new < max(2 * old, old + 0.05 + 3 / np.sqrt(rows)):
+            return ""
+        return (
+            f"Check: {column.name} explains {new:.0%} of the outcome in the last row of each "
+            f"{self._key}, but {old:.0%} in earlier rows. If it is updated after an outcome, the "
+            "score is too high: remove it from definitions.py."
+        )
+
+    def _explained(self, column: Column, rows: Ints) -> float:
+        return explained(numbers(column)[rows], self._outcomes[rows])
+
+    def _evidence(self, rows: Ints) -> int:
+        """The number of rows, or fewer if nearly all have the same outcome."""
+        counts = np.unique(numbers(self._outcome.column)[rows], return_counts=True)[1]
+        return min(len(rows), 4 * (len(rows) - int(counts.max(initial=0))))

@@ -1,0 +1,194 @@
+"""Finds out what the times of a table mean: when a row happened, or in which period it held."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import (
+    correlation,
+    count_groups,
+    group_agreement,
+    key_codes,
+    numbers,
+)
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.features.durations import DAY
+
+_NEAR = 60 * DAY
+"""Times of one event are this close; others, such as a signup date, describe the entity."""
+_NEARLY_ALL = 0.98
+_SAMPLE = 20_000
+_BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
+_DEATH = re.compile(r"death|deceased|(^|_)(dod|died)(_|$)")
+_UPDATE = re.compile(r"update|modif|export|extract|(^|_)(loaded|synced|etl)(_|$)")
+_END = re.compile(
+    r"(^|_)(to|until|thru|through|end|ended|last|due)(_|$)|^valid(to|until)$|^enddate$"
+    r"|expir|close|resol|finish|complet|cancel|churn|discharg|deliver|return|refund"
+)
+_LATEST = re.compile(r"(^|_)(last|latest|newest|recent)")
+_CREATION = re.compile(r"creat|sign|regist|join|open|start|since|enrol|added|hire|launch|list")
+_VALIDITY = re.compile(r"valid(?!at)|effective")
+
+
+def event_time(table: Table, known: float = _NEARLY_ALL) -> str:
+    """The column that says when a row happened; "" if there is none.
+
+    It is the first of the times that are close to the last, and is filled in for the share
+    ``known`` of the rows. Times that are named like an end or an update come last.
+    """
+    times = [
+        column
+        for name, column in table.columns.items()
+        if column.dtype == "time" and column.known >= known * table.rows > 0
+        if not _BIRTH.search(name) and column.distinct > 1
+        if not (_DEATH.search(name) and column.known < _NEARLY_ALL * table.rows)
+    ]
+    times = [column for column in times if not is_update_time(column.name)] or times
+    times = [column for column in times if not _END.search(column.name)] or times
+    times = [column for column in times if column.known >= _NEARLY_ALL * table.rows] or times
+    times = [c for c in times if not any(is_period_of(c, other) for other in times)]
+    middle = {column.name: float(np.median(column.times)) for column in times}
+    recent = [name for name in middle if max(middle.values()) - middle[name] < _NEAR]
+    return min(recent, key=lambda name: middle[name], default="")
+
+
+def is_period_of(column: Column, time: Column) -> bool:
+    """Whether a column only has the hour, day, week, month or year of a finer time."""
+    if not 1 < column.distinct < time.distinct:
+        return False
+    some = slice(None, None, max(1, len(time.values) // _SAMPLE))
+    periods, times = numbers(column)[some], numbers(time)[some]
+    rows = np.flatnonzero(~np.isnan(times - periods))
+    if not len(rows):
+        return False
+    length = 1.12 * np.diff(np.unique(column.times)).min()  # February is that much shorter
+    low, middle, high = np.quantile((times - periods)[rows], [0.01, 0.5, 0.99])
+    if high - low > length or abs(middle) > length:
+        return False
+    # Periods follow each other without overlap, apart from a mistyped cell.
+    steps = np.diff(periods[rows[np.lexsort((-periods[rows], times[rows]))]])
+    return bool((steps < 0).sum() <= 0.1 * (steps > 0).sum())
+
+
+def is_update_time(name: str) -> bool:
+    """Whether a name says when a row was last written, and not when something happened."""
+    return bool(_UPDATE.search(name))
+
+
+def is_latest(name: str) -> bool:
+    """Whether a name says that each new event overwrites the value, as ``last_order_at`` does."""
+    return bool(_LATEST.search(name))
+
+
+def is_creation_time(name: str) -> bool:
+    """Whether a name says when an entity came into being, as ``signed_up_at`` does."""
+    return bool(_CREATION.search(name))
+
+
+def is_validity_time(name: str) -> bool:
+    """Whether a name says from when a row holds, as ``effective_from`` does."""
+    return bool(_VALIDITY.search(name))
+
+
+def is_end_of_validity(name: str) -> bool:
+    """Whether a name says until when a row holds, as ``valid_to`` does."""
+    return bool(_VALIDITY.search(name) and _END.search(name))
+
+
+def often_later(name: str, time: str) -> str:
+    """The reason for leaving out such a time. For a birth, the century is probably wrong."""
+    hint = ". If its years have two digits, write all four" if _BIRTH.search(name) else ""
+    return f"it is often later than {time}{hint}"
+
+
+def later_share(column: Column, time: Column, *, or_equal: bool = False) -> float:
+    """The share of the rows with both times in which ``column`` is after ``time``."""
+    delay = numbers(column) - numbers(time)
+    delay = delay[~np.isnan(delay)]
+    return float((delay >= 0 if or_equal else delay > 0).mean()) if len(delay) else 0.0
+
+
+@dataclass(frozen=True, slots=True)
+class Validity:
+    """The columns that say from when and until when a row held.
+
+    ``revealing`` are the columns that tell when or whether the period ended, including ``end``.
+    """
+
+    start: str
+    end: str
+    revealing: Sequence[str]
+
+
+def find_validity(table: Table, keys: Sequence[str]) -> Validity | None:
+    """The validity period of a table whose rows are successive versions for each key."""
+    times = [column for column in table.columns.values() if column.dtype == "time"]
+    codes = key_codes(table, keys)
+    for start, end in itertools.permutations(times, 2):
+        if start.known < _NEARLY_ALL * table.rows or not end.known:
+            continue
+        if is_end_of_validity(start.name):
+            continue
+        is_named = _VALIDITY.search(start.name) and _END.search(end.name)
+        if not is_named and count_groups(codes) == table.rows:
+            continue
+        starts, ends = numbers(start), numbers(end)
+        if (ends < starts).mean() > 1 - _NEARLY_ALL or not (ends > starts).any():
+            continue
+        order = np.lexsort((starts, codes))
+        gaps = (starts[order][1:] - ends[order][:-1])[np.diff(codes[order]) == 0]
+        is_chain = len(gaps) > 0 and (np.abs(gaps) <= DAY).mean() > 0.8 and (gaps >= 0).mean() > 0.9
+        is_lasting = np.nanmedian(ends - starts) > 2 * DAY  # else they are busy sessions
+        if is_named or (is_chain and is_lasting):
+            revealing = [end.name, *_revealing(table, start, end)]
+            return Validity(start.name, end.name, revealing)
+    return None
+
+
+def _revealing(table: Table, start: Column, end: Column) -> list[str]:
+    """Columns such as ``is_current``, ``end_reason`` and ``days_valid``."""
+    ends = numbers(end)
+    is_open = np.isnan(ends) | (ends > start.times.max() + 20 * 365 * DAY)
+    lengths = np.where(is_open, np.nan, ends - numbers(start))
+    names = []
+    for name, column in table.columns.items():
+        if name in (start.name, end.name):
+            continue
+        values = numbers(column)
+        codes = np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
+        is_flag = codes.max() < 10 and group_agreement(codes, is_open.astype(float)) > 0.95
+        follows_end = abs(correlation(np.isnan(values).astype(float), is_open.astype(float))) > 0.95
+        if is_flag or follows_end or correlation(values, lengths) > 0.99:
+            names.append(name)
+    return names
+
+
+def companions(table: Table, time: Column) -> list[str]:
+    """The columns that tell whether a time is filled in, as ``is_dead`` does for ``died_at``."""
+    is_missing = np.isnan(numbers(time)).astype(np.float64)
+    if not is_missing.any():
+        return []
+    names = []
+    for name, column in table.columns.items():
+        values = numbers(column)
+        codes = np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
+        is_flag = codes.max() < 10 and group_agreement(codes, is_missing) > 0.95
+        if is_flag or abs(correlation(np.isnan(values).astype(float), is_missing)) > 0.95:
+            names.append(name)
+    return names
+
+
+def latest_flags(table: Table, keys: Sequence[str], time: str) -> list[str]:
+    """The columns such as ``is_current`` that mark the newest row of each key."""
+    flags = [c for c in table.columns.values() if c.distinct == 2 and c.name not in keys]
+    if not flags:
+        return []
+    codes = key_codes(table, keys)
+    order = np.lexsort((numbers(table.columns[time]), codes))
+    is_newest = (np.diff(codes[order], append=-2) != 0).astype(np.float64)
+    return [c.name for c in flags if abs(correlation(numbers(c)[order], is_newest)) > 0.95]

@@ -1,0 +1,122 @@
+"""Checks that the order of day and month that fits a table also fits each of its files."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.findings import MOSTLY, Values
+from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.app.starter.service.draft.time_columns import readings
+from tondo.features.durations import DAY
+from tondo.features.reading.column import Column
+from tondo.features.reading.spelled_dates import month_number
+
+_WIDER = 3
+"""How many times longer one period must be than another to be suspicious."""
+Times = np.ndarray[tuple[int], np.dtype[np.int64]]
+
+
+@dataclass(frozen=True, slots=True)
+class _FileDates:
+    """A column's distinct dates in one file, in each order that fits that file alone."""
+
+    path: Path
+    column: str
+    by_order: Mapping[str, Times]
+
+
+def date_order_notes(
+    columns: Sequence[tuple[RawColumn, Column]], order: str, *, is_named: bool
+) -> Iterator[str]:
+    """Notes on files whose dates may not be in ``order``.
+
+    Raises BadInput if another order fits a file better, unless the order ``is_named`` by the user.
+    """
+    files = [dates for raw, column in columns for dates in _by_file(raw, column)]
+    proven = [dates for dates in files if set(dates.by_order) == {order}]
+    settled = {dates.path for dates in proven}
+    settled |= {dates.path for dates in files if _fits_name(dates, order)}
+    unproven = []
+    for dates in (dates for dates in files if dates.path not in settled):
+        peers = [each for each in files if each.column == dates.column and each.path in settled]
+        spans = [int(np.ptp(each.by_order[order])) for each in peers if order in each.by_order]
+        if doubt := _doubt(dates, order, max(spans, default=None)):
+            problem = f"{dates.path.name}: {dates.column} {doubt}"
+            remedy = "Write that file's dates like 2025-01-31"
+            if not is_named:
+                raise BadInput(problem, f"{remedy}. If they are {order}, add --dates {order}.")
+            yield f"Check: {problem}. {remedy} unless they are {order}."
+        elif not is_named:
+            unproven.append(dates.path)
+    if paths := list(dict.fromkeys(unproven)):
+        more = f" and {len(paths) - 1} more" if paths[1:] else ""
+        yield (
+            f"Check: the dates in {paths[0].name}{more} fit several orders. They are read {order}, "
+            "like those in the other files."
+        )
+
+
+def _by_file(raw: RawColumn, column: Column) -> Iterator[_FileDates]:
+    texts: dict[Path, list[pa.Array]] = {}
+    for part in raw.parts:
+        texts.setdefault(part.path, []).append(part.texts)
+    for path, parts in texts.items() if len(raw.files) > 1 else ():
+        values = Values.of(pa.concat_arrays(parts))
+        if by_order := readings(column, values):
+            yield _FileDates(path, raw.name, by_order)
+
+
+def _doubt(dates: _FileDates, order: str, usual_span: int | None) -> str:
+    """Why another order fits better; "" if none does. Other files cover up to ``usual_span``."""
+    others = {name: times for name, times in dates.by_order.items() if name != order}
+    if order not in dates.by_order:
+        return f"seems to be {next(iter(others))}, but other files are {order}"
+    ours = dates.by_order[order]
+    for other, times in others.items():
+        is_spread = usual_span is not None and np.ptp(ours) > _WIDER * max(
+            usual_span, int(np.ptp(times)), DAY
+        )
+        if _fits_name(dates, other):
+            why = "which fits the file's name"
+        elif is_spread:
+            why = "which is closer to the length of the other files' periods"
+        else:
+            continue
+        return (
+            f"covers {_period(ours)} if it is {order} like other files, but {_period(times)} if it "
+            f"is {other}, {why}"
+        )
+    return ""
+
+
+def _period(times: Times) -> str:
+    first, last = np.array([times.min(), times.max()], "datetime64[us]").astype("datetime64[D]")
+    return str(first) if first == last else f"{first} to {last}"
+
+
+def _fits_name(dates: _FileDates, order: str) -> bool:
+    """Whether most dates are in the month that the file's name has."""
+    month = _month_in(dates.path.name) or _month_in("/".join(dates.path.parts[-3:]))
+    if month is None or order not in dates.by_order:
+        return False
+    months = dates.by_order[order].astype("datetime64[us]").astype("datetime64[M]").astype(int)
+    return bool((months % 12 + 1 == month).mean() >= MOSTLY)
+
+
+def _month_in(name: str) -> int | None:
+    """The month in names such as 2026-11, 20261103, 11_2026 and nov."""
+    year, month = r"(?:19|20)\d\d", r"(0[1-9]|1[0-2])"
+    for form in (
+        rf"(?<!\d){year}(?:[-_./ ]|/month=)?{month}(?:\d\d)?(?!\d)",
+        rf"(?<!\d)(?<!\d[-_. ]){month}[-_. ]{year}(?!\d)",
+    ):
+        if match := re.search(form, name):
+            return int(match[1])
+    return next(filter(None, map(month_number, re.findall(r"[^\W\d_]+", name.casefold()))), None)

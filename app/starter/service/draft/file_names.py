@@ -1,0 +1,79 @@
+"""Tells the user when the names of a table's files have a value that its columns lack."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.reading.files import is_partition
+from tondo.features.reading.spelled_dates import is_month
+
+_PIECE = re.compile(r"(?<![a-z])(part|chunk|batch|shard|page)[ _-]?\d")
+_PERIOD = re.compile(r"(?<!\d)(19|20)\d\d(\d\d){0,2}(?!\d)|(?<![a-z])(q|w|kw|week|month)[ _-]?\d")
+
+
+def file_name_notes(table: Table) -> Iterator[str]:
+    """A note if the files differ in a period, a region or the like that is in no column."""
+    names = _names(table.files)
+    if len(set(names)) < 2 or all(map(_PIECE.search, names)):
+        return
+    words = [re.findall(r"\d+|[^\W\d_]+", name) for name in names]
+    shared = set(words[0]).intersection(*words)
+    values = {"".join(word for word in each if word not in shared) for each in words}
+    is_period = all(map(_PERIOD.search, names)) or all(any(map(is_month, w)) for w in words)
+    has_text = any(re.search(r"[^\W\d_]{3}", value) and not is_month(value) for value in values)
+    if is_period and not has_text and event_time(table):
+        return
+    if is_period and has_text and event_time(table):  # the period is known, but not the rest
+        is_period = False
+        values = {re.sub(r"\d", "", value) for value in values}
+    if _has_column_with(table, values):
+        return
+    example = f"file names such as {table.files[0].name}"
+    if is_period:
+        yield (
+            f"Check: the period in {example} is not used, so {table.name} has no "
+            "time. To use it, add a date column, or put each file into a folder named like "
+            f"{table.name}/period=2025-01-31."
+        )
+    else:
+        yield (
+            f"The model does not use {example}. If they say something, such as a region, put "
+            f"each file into a folder named like {table.name}/region=north."
+        )
+
+
+def _names(files: Sequence[Path]) -> list[str]:
+    """The paths below the common folder, without endings and folders that are read as columns."""
+    paths = [Path(os.path.abspath(path)) for path in files]
+    partitions = {path.parent for path in paths if is_partition(path.parent)}
+    if len(paths) < 2 or len(partitions) == len(paths):
+        return []
+    root = Path(os.path.commonpath([path.parent for path in paths]))
+    while root.name.isdigit():  # the year of sales/2025/01
+        root = root.parent
+    return [
+        " ".join(
+            part.partition(".")[0] if part == path.name else part
+            for part in path.relative_to(root).parts
+            if not is_partition(Path(part))
+        ).casefold()
+        for path in paths
+    ]
+
+
+def _has_column_with(table: Table, values: set[str]) -> bool:
+    for column in table.columns.values():
+        if column.is_key and column.distinct == len(values):
+            texts = pc.utf8_lower(column.values.unique().drop_null().cast(pa.string())).to_pylist()
+            plain = {re.sub(r"[\W_]", "", text).lstrip("0") for text in texts}
+            if plain == {value.lstrip("0") for value in values}:
+                return True
+    return False

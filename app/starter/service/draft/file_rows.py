@@ -1,0 +1,139 @@
+"""Compares the rows that a table has from different files."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import cached_property
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.starter.service.draft.ids import as_key, is_named_id
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    Mask,
+    combined,
+    count_groups,
+    count_pairs,
+    group_codes,
+    ranks_in_groups,
+    take,
+)
+from tondo.app.starter.service.draft.tables import Table
+
+_ALIKE = 0.5
+
+
+class FileRows:
+    """The rows of a table as it was read, with the number of each one's file in ``files``.
+
+    ``compared`` are the columns that all files have.
+    """
+
+    def __init__(self, table: Table) -> None:
+        self.table = table
+        self.files = np.repeat(np.arange(len(table.file_rows)), table.file_rows)
+        self.compared = [n for n in table.columns if n not in (table.format.optional or ())]
+        self._codes: dict[str, Ints] = {}
+
+    @cached_property
+    def ids(self) -> list[str]:
+        """The columns that are named like an id."""
+        return [n for n in self.compared if is_named_id(as_key(self.table.columns[n]))]
+
+    def file_name(self, row: int) -> str:
+        """The name of a row's file, with its folder if another file has the same name."""
+        path = self.table.files[self.files[row]]
+        is_clear = sum(each.name == path.name for each in self.table.files) == 1
+        return path.name if is_clear else f"{path.parent.name}/{path.name}"
+
+    def codes(self, names: Sequence[str]) -> Ints:
+        """Numbers the distinct combinations of values; null is a value like any other."""
+        if not names:
+            return np.zeros(len(self.files), np.int64)
+        for name in set(names) - set(self._codes):
+            column = self.table.columns[name]
+            values = column.values
+            if "<" in column.dtype:
+                values = pa.array(map(repr, values.to_pylist()), pa.string())
+            self._codes[name] = group_codes([values]) + 1
+        return combined(*(self._codes[name] for name in names))
+
+    def successors(self, names: Sequence[str]) -> Ints:
+        """For each row, the row with the same values in the next file that has one, or -1.
+
+        A file's equal rows are paired one by one: two equal lines of an order remain two.
+        """
+        codes = self.codes(names)
+        pairs = combined(codes, ranks_in_groups(combined(codes, self.files)))
+        order = np.argsort(pairs, kind="stable")
+        is_same = np.diff(pairs[order]) == 0
+        successors = np.full(len(order), -1)
+        successors[order[:-1][is_same]] = order[1:][is_same]
+        return successors
+
+    def repeated(self, names: Sequence[str]) -> Mask:
+        """Which rows a later file has again, as far as these columns tell."""
+        return self.successors(names) >= 0
+
+    def is_unique_in_files(self, name: str) -> bool:
+        """Whether each row of a file has a value of its own, apart from a few duplicate rows."""
+        is_full = not self.table.columns[name].values.null_count
+        count = count_groups(self._in_file([name]))
+        if not is_full or count < 0.9 * len(self.files):
+            return False
+        return count == len(self.files) or count == count_groups(self._in_file(self.compared))
+
+    def counts_rows(self, name: str) -> bool:
+        """Whether a column numbers the rows of each file anew."""
+        column = self.table.columns[name]
+        if column.dtype != "int" or column.values.null_count or column.is_unique:
+            return False
+        steps = np.diff(np.asarray(column.values))[np.diff(self.files) == 0]
+        return bool((steps == 1).all())
+
+    def subset(self, rows: Ints) -> Table:
+        """The table with only these rows, which must be in order."""
+        return replace(
+            self.table,
+            columns={name: take(column, rows) for name, column in self.table.columns.items()},
+            file_rows=np.bincount(self.files[rows], minlength=len(self.table.files)).tolist(),
+        )
+
+    def is_file_constant(self, name: str) -> bool:
+        """Whether a column only tells files apart, as the month of a monthly export does."""
+        is_constant = count_groups(self._in_file([name])) == np.count_nonzero(self.table.file_rows)
+        return bool(is_constant) and self.table.columns[name].distinct > 1
+
+    def chance(self, names: Sequence[str]) -> float:
+        """The probability that two rows drawn at random are equal in these columns."""
+        return count_pairs(self.codes(names)) / max(1, count_pairs(self.codes([])))
+
+    def agree(self, name: str) -> bool:
+        """Whether rows of different files with the same id are alike in some other column."""
+        successors = self.successors([name])
+        rows = np.flatnonzero(successors >= 0)
+        for other in (each for each in self.compared if each != name and len(rows)):
+            codes = self.codes([other])
+            share = float((codes[rows] == codes[successors[rows]]).mean())
+            if beyond_chance(share, self.chance([other])) > _ALIKE:
+                return True
+        return False
+
+    def are_equal_by_chance(self, *shared: str) -> bool:
+        """Whether rows that share some columns are equal as often within a file as across files."""
+        equal, within = (
+            count_pairs(self.codes(self.compared)),
+            count_pairs(self._in_file(self.compared)),
+        )
+        pairs, pairs_within = count_pairs(self.codes(shared)), count_pairs(self._in_file(shared))
+        return within > 0 and (equal - within) * pairs_within <= 2 * within * (pairs - pairs_within)
+
+    def _in_file(self, names: Sequence[str]) -> Ints:
+        return combined(self.codes(names), self.files)
+
+
+def beyond_chance(share: float, chance: float) -> float:
+    """0 if a share of equal values is what chance gives, and 1 if all are equal."""
+    return (share - chance) / (1 - chance) if chance < 1 else 0.0

@@ -1,0 +1,127 @@
+"""A column's inferred type, and a search for the few values that do not fit it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.features.dtypes import DType
+from tondo.features.reading.column import BadColumn
+from tondo.features.reading.numbers import MISSING, PLACEHOLDERS
+
+MOSTLY = 0.8
+"""The share of values that must look like numbers or dates for the others to be suspicious."""
+RARE = 0.02
+"""The share of rows up to which unusual values count as mistakes."""
+NO_VALUES = "it has no values"
+_MOST_MISTAKES = 8
+_FEWEST_ROWS = 10
+"""The rows from which one value that differs can be called a mistake."""
+_NO_VALUE = pa.array(
+    sorted(
+        PLACEHOLDERS
+        | {"", "na", "none", "nil", "unknown", "missing", "tbd"}
+        | {"0000-00-00", "0000-00-00 00:00:00"}
+    )
+)
+"""Words for a missing number or time."""
+
+
+@dataclass(slots=True)
+class Finding:
+    """How to read a column: its type, and the options for its source.
+
+    ``notes`` tell the user what was decided. If ``dtype`` is None, ``why`` has the reason.
+    ``error`` is set for times that cannot be read, and is raised if they are needed.
+    """
+
+    dtype: DType | None
+    why: str = ""
+    unit: str = ""
+    is_serial: bool = False
+    read_as: dict[str, str | None] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+    error: BadInput | None = None
+
+    def read_as_empty(self, raw: RawColumn, texts: Iterable[str], why: str) -> None:
+        """Makes some texts null, and notes that. ``why`` completes "which is …"."""
+        texts = list(texts)
+        if not texts:
+            return
+        self.read_as |= dict.fromkeys(texts)
+        others = f", like {listed(texts[1:])}" if texts[1:] else ""
+        count = pc.is_in(raw.texts(), pa.array(texts)).true_count if raw.parts else 0
+        others += f" ({count:,} cells)" if count > 1 else ""
+        self.notes.append(
+            f"{raw.place_of(texts[0])}: {raw.name} is {texts[0]!r}, which is {why}. It is read as "
+            f"empty{others}: correct the file, or change read_as= in definitions.py."
+        )
+
+
+def listed(texts: list[str]) -> str:
+    """The first few texts, for a message."""
+    more = f" and {len(texts) - 3:,} more" if len(texts) > 3 else ""
+    return ", ".join(map(repr, texts[:3])) + more
+
+
+@dataclass(frozen=True, slots=True)
+class Values:
+    """The distinct texts of a column and how often each occurs, apart from its ``placeholders``.
+
+    Placeholders that every reader knows, such as NA, are in neither.
+    """
+
+    texts: pa.Array
+    counts: pa.Array
+    placeholders: list[str]
+
+    @classmethod
+    def of(cls, texts: pa.Array) -> Values:
+        """Counts the values of a column."""
+        distinct, counts = texts.drop_null().value_counts().flatten()
+        trimmed = pc.utf8_trim_whitespace(distinct)
+        is_missing = pc.is_in(pc.utf8_lower(trimmed), _NO_VALUE)
+        is_new = pc.and_(is_missing, pc.invert(pc.is_in(trimmed, MISSING)))
+        kept = pc.invert(is_missing)
+        return cls(distinct.filter(kept), counts.filter(kept), distinct.filter(is_new).to_pylist())
+
+    @property
+    def rows(self) -> int:
+        """The number of rows with a value."""
+        return int(pc.sum(self.counts).as_py() or 0)
+
+    def rows_with(self, texts: Iterable[str]) -> int:
+        """The number of rows with any of some texts."""
+        chosen = pc.is_in(self.texts, pa.array(list(texts), pa.string()))
+        return int(pc.sum(self.counts.filter(chosen)).as_py() or 0)
+
+    def share(self, pattern: str) -> float:
+        """The share of rows that match a regular expression."""
+        rows = pc.sum(self.counts.filter(pc.match_substring_regex(self.texts, pattern))).as_py()
+        return (rows or 0) / max(1, self.rows)
+
+    def without(self, texts: Iterable[str]) -> pa.Array:
+        """The distinct texts except some."""
+        return self.texts.filter(
+            pc.invert(pc.is_in(self.texts, pa.array(list(texts), pa.string())))
+        )
+
+    def mistakes(self, parse: Callable[[pa.Array], Any]) -> tuple[dict[str, BadColumn], bool]:
+        """The first texts that ``parse`` refuses, and whether they are only a few mistakes."""
+        errors: dict[str, BadColumn] = {}
+        most = max(2, RARE * self.rows) if self.rows >= _FEWEST_ROWS else 0
+        while len(errors) <= _MOST_MISTAKES and self.rows_with(errors) <= most:
+            texts = self.without(errors)
+            try:
+                parse(texts)
+            except BadColumn as error:
+                errors[texts[error.index or 0].as_py()] = error
+            else:
+                return errors, True
+        return errors, False

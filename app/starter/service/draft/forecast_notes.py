@@ -1,0 +1,93 @@
+"""States the horizon of a forecast in words, and questions one that does not fit the data."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.calendar_steps import step_lengths
+from tondo.app.starter.service.draft.clock_changes import MARGIN, moves_with_clocks
+from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.guidance import Guidance
+from tondo.app.starter.service.draft.horizons import duration_text
+from tondo.app.starter.service.draft.measures import numbers
+from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.screening import Screening
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.views import Facts, History
+from tondo.features.durations import DAY, HOUR, MINUTE, SECOND, duration
+
+
+def forecast_notes(
+    table: Table, series: Sequence[str], time: str, ahead: int, lag: int
+) -> Iterator[str]:
+    """The horizon ``ahead`` and what its ``lag`` hides (µs); warns if it is very short or long."""
+    horizon = duration_text(ahead)
+    yield f"The model forecasts {horizon} ahead."
+    lengths, times = step_lengths(table, series, time), numbers(table.columns[time])
+    if not len(lengths):
+        return
+    step = _rounded(float(np.median(lengths)))
+    span = _rounded(float(np.ptp(times[is_plausible(times)])))
+    half_step = _rounded(step / 2)
+    if lag != ahead:
+        yield (
+            f"Months and years differ in length, so the lag is {duration_text(lag)}, which always "
+            "ends between the same two rows."
+        )
+    yield from _newest_row_notes(table, series, time, lag, half_step)
+    if ahead < half_step:
+        hint = f"If a row is only known one step after its {time}, write --ahead {duration(step)}."
+        if ahead < HOUR and ahead % MINUTE == 0:
+            hint += f" The unit m is minutes; for months, write --ahead {30 * ahead // MINUTE}d."
+        yield (
+            f"Check: --ahead is {horizon}, but the rows of a series are about "
+            f"{duration_text(step)} apart, so the score is for the very next row. {hint}"
+        )
+    elif ahead > span / 2 and table.is_complete:
+        yield (
+            f"Check: --ahead is {horizon}, but {table.name} covers only {duration_text(span)}, so "
+            "most rows have no history to learn from. Add earlier rows, or shorten --ahead."
+        )
+
+
+def _newest_row_notes(
+    table: Table, series: Sequence[str], time: str, lag: int, half_step: int
+) -> Iterator[str]:
+    """Says how many rows back the newest one that features see is, as counted in the data."""
+    keys, times = [table.columns[name] for name in series], table.columns[time]
+    past = Past(keys, numbers(times), keys, times)
+    edge = -lag - (MARGIN if lag % DAY == 0 and moves_with_clocks(table, time) else 0)
+    distances = past.count(edge)[past.count(end=edge) > 0] + 1
+    if not len(distances):
+        return
+    low, high = (int(each) for each in np.quantile(distances, [0.05, 0.95], method="nearest"))
+    count = f"{low:,}" if low == high else f"{low:,} to {high:,}"
+    row = "the previous row" if high == 1 else f"{count} rows back"
+    note = (
+        f"Features see only rows more than {duration_text(lag)} before the one to predict: the "
+        f"newest of its series is {'usually ' if np.ptp(distances) else ''}{row}."
+    )
+    if low == high == 2:
+        note += f" If the previous row is known in time, write --ahead {duration(half_step)}."
+    yield note
+
+
+def _rounded(length: float) -> int:
+    unit = next((unit for unit in (DAY, HOUR, MINUTE, SECOND) if length >= 3 * unit), 1)
+    return round(length / unit) * unit
+
+
+def lagged_table_notes(
+    main: Table, views: Sequence[History | Facts], screening: Screening, guidance: Guidance
+) -> Iterator[str]:
+    """Says that a forecast does not see the planned rows of linked tables, such as promotions."""
+    kept = {table for table, _ in guidance.keep}
+    for view in (each for each in views if each.time and each.table.name != main.name):
+        name = screening.origin(view.table.name, view.keys[0])[0]
+        start = "Check: despite --keep, the" if name in kept else "The"
+        yield (
+            f"{start} forecast only sees the rows of {name} that are more than --ahead old. To use "
+            f"planned values, add them to the file of {main.name}, and name them with --keep."
+        )

@@ -1,0 +1,253 @@
+"""Finds columns that together determine the outcome, as price and quantity determine a total."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Mapping, Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import Mask, correlation, group_agreement
+from tondo.training.package.arrays import Floats
+
+Columns = Mapping[str, Floats]
+Terms = Mapping[tuple[str, ...], Floats]
+"""Values that are computed from columns, by the names of those columns."""
+
+_FEWEST_ROWS, _FEWEST_IN_CLASS = 40, 30
+_ROWS_PER_TERM = 4
+_SHORTLIST = 10
+_FITTING = 0.9
+"""The share of rows that a formula must fit; the others may be typos or special cases."""
+_ROUNDING = 0.015
+"""The error of a formula, as a share of the outcome's spread, that rounding may explain."""
+_EXCEPTIONS = 0.01
+"""The share of a class that may break a rule."""
+_FEWEST_CURVE_ROWS, _MOST_CURVE_COLUMNS, _CURVE_MISFIT = 200, 4, 0.005
+_MOST_CLASSES, _MOST_CONDITIONS, _MOST_LOOKUPS = 6, 3, 25
+
+
+def formula_columns(quantities: Columns, outcome: Floats) -> list[str]:
+    """The columns of which a number is a sum, difference, product or ratio; none if it is not."""
+    if len(outcome) < _FEWEST_ROWS or not quantities:
+        return []
+    plain = _plain(quantities)
+    likely = [name for (name,) in _shortlist(plain, outcome)]
+    products: Terms = {(a, b): plain[a,] * plain[b,] for a, b in itertools.combinations(likely, 2)}
+    trials: list[tuple[Terms, Floats]] = [
+        (plain, outcome),
+        ({**{(n,): plain[n,] for n in likely}, **products}, outcome),
+    ]
+    is_positive = outcome > 0
+    if is_positive.sum() >= _FEWEST_ROWS:
+        some = {name: values[is_positive] for name, values in quantities.items()}
+        # The plain terms stand in for factors such as (1 - discount).
+        trials.append(({**_logs(some), **_plain(some)}, np.log(outcome[is_positive])))
+    is_complete = ~np.isnan(
+        np.column_stack([quantities[name] for name in likely] or [outcome])
+    ).any(1)
+    for terms, target in trials:
+        if names := _smallest(terms, target, _fits):
+            return names
+    if _FEWEST_ROWS <= is_complete.sum() < _FITTING * len(outcome):
+        complete = {name: quantities[name][is_complete] for name in likely}
+        return formula_columns(complete, outcome[is_complete])
+    return []
+
+
+def curve_columns(quantities: Columns, outcome: Floats) -> list[str]:
+    """Up to four columns of which a number is nearly a smooth function; none if it is not.
+
+    Trees cannot find such a function if it hangs on a ratio, as an interest rate follows from the
+    installment, the amount and the term. A polynomial of the logarithms can.
+    """
+    if len(outcome) < _FEWEST_CURVE_ROWS:
+        return []
+    plain = _plain(quantities)
+    logs = plain | {(name,): values for (name, _), values in _logs(quantities).items()}
+    for terms in (logs, plain):
+        chosen = _shortlist(terms, outcome, _MOST_CURVE_COLUMNS + 2)
+        if not chosen or _curve_misfit([terms[name] for name in chosen], outcome) > _CURVE_MISFIT:
+            continue
+        while len(chosen) > 1:
+            misfits = {
+                name: _curve_misfit([terms[each] for each in chosen if each != name], outcome)
+                for name in chosen
+            }
+            spare = min(misfits, key=lambda name: misfits[name])
+            if misfits[spare] > _CURVE_MISFIT:
+                break
+            chosen.remove(spare)
+        if len(chosen) <= _MOST_CURVE_COLUMNS:
+            return [name for name in quantities if (name,) in chosen]
+    return []
+
+
+def _curve_misfit(terms: Sequence[Floats], target: Floats) -> float:
+    """The share of the variance that a cubic polynomial misses in rows that it has not seen."""
+    factors = _design(terms).T
+    products = itertools.combinations_with_replacement(factors, 3)
+    design = np.column_stack([a * b * c for a, b, c in products])
+    is_tested = np.arange(len(target)) % 3 == 0
+    some = design[~is_tested]
+    errors = (target - design @ (_inverse(some.T @ some) @ (some.T @ target[~is_tested]))) ** 2
+    # A polynomial is far off in the few rows with extreme values.
+    rows = is_tested & (errors <= np.quantile(errors[is_tested], 0.98))
+    variance = target[rows].var()
+    return float(errors[rows].mean() / variance) if variance else 1.0
+
+
+def rule_columns(quantities: Columns, categories: Columns, classes: Floats) -> list[str]:
+    """The columns whose comparison decides a class, as in ``actual > promised``.
+
+    ``classes`` has a column of 0 and 1 for each class, or a single one for two classes.
+    """
+    usable = [c for c in classes.T if _FEWEST_IN_CLASS <= c.sum() <= len(c) - _FEWEST_IN_CLASS]
+    if classes.shape[1] > _MOST_CLASSES or not usable:
+        return []
+    for terms in (_plain(quantities), _logs(quantities)):
+        # Of ordered classes, a threshold cuts off the lowest and the highest.
+        found = [set(_smallest(terms, each, _separates, _SHORTLIST)) for each in usable]
+        for names in found:
+            if names and found.count(names) >= min(2, classes.shape[1]):
+                return [name for name in quantities if name in names]
+    if classes.shape[1] == 1:
+        is_true = usable[0] > 0
+        return _conditions(quantities, categories, is_true) or _conditions(
+            quantities, categories, ~is_true
+        )
+    return []
+
+
+def lookup_columns(categories: Columns, outcomes: Floats) -> list[str]:
+    """Two columns with few values, each combination of which always has the same outcome."""
+    codes = {
+        name: np.unique(np.nan_to_num(values, nan=np.inf), return_inverse=True)[1]
+        for name, values in categories.items()
+    }
+    alone = {name: group_agreement(each, outcomes) for name, each in codes.items()}
+    likely = sorted(codes, key=lambda name: -alone[name])[:_MOST_LOOKUPS]
+    for a, b in itertools.combinations(likely, 2):
+        pairs = codes[a] * (codes[b].max() + 1) + codes[b]
+        is_repeated = len(pairs) >= 10 * np.count_nonzero(np.bincount(pairs))
+        if is_repeated and group_agreement(pairs, outcomes) > 0.999:
+            return [name for name in categories if name in (a, b)]
+    return []
+
+
+def _plain(quantities: Columns) -> dict[tuple[str, ...], Floats]:
+    """The columns as terms. In a sum, an empty cell counts as zero."""
+    return {(name,): np.nan_to_num(values) for name, values in quantities.items()}
+
+
+def _logs(quantities: Columns) -> dict[tuple[str, ...], Floats]:
+    """The logarithms of positive columns, which turn products into sums."""
+    return {
+        (name, name): np.log(np.where(values > 0, values, np.median(values[values > 0])))
+        for name, values in quantities.items()
+        if (values > 0).mean() > _FITTING
+    }
+
+
+def _design(terms: Sequence[Floats]) -> Floats:
+    """The standardised terms and a constant, as the columns of a matrix."""
+    matrix = np.column_stack(terms)
+    matrix = matrix / np.maximum(np.abs(matrix).max(axis=0), 1e-300)  # so squares stay finite
+    matrix = (matrix - matrix.mean(axis=0)) / np.maximum(matrix.std(axis=0), 1e-12)
+    return np.column_stack([matrix, np.ones(len(matrix))])
+
+
+def _inverse(gram: Floats) -> Floats:
+    return np.asarray(np.linalg.inv(gram + 1e-6 * np.eye(len(gram))))  # columns may be collinear
+
+
+def _shortlist(terms: Terms, target: Floats, most: int = _SHORTLIST) -> list[tuple[str, ...]]:
+    """The terms that matter most in a linear fit of all of them, the most important first.
+
+    Looking at one term at a time would miss a small difference of two large numbers.
+    """
+    names = [name for name, values in terms.items() if np.ptp(values) > 0]
+    if len(names) > len(target) // _ROWS_PER_TERM:
+        names.sort(key=lambda name: -abs(correlation(terms[name], target)))
+        names = names[: len(target) // _ROWS_PER_TERM]
+    if not names:
+        return []
+    design = _design([terms[name] for name in names])
+    weights = np.abs(_inverse(design.T @ design) @ design.T @ target)[:-1]
+    return [names[index] for index in np.argsort(-weights, kind="stable")[:most]]
+
+
+def _smallest(
+    terms: Terms, target: Floats, holds: Callable[[Floats, Floats], bool], most: int = 60
+) -> list[str]:
+    """The columns of a set of terms for which a test holds, and of which none can be spared."""
+    chosen = _shortlist(terms, target, most)
+    if not chosen or not holds(_design([terms[name] for name in chosen]), target):
+        return []
+    for name in reversed(list(chosen)):
+        fewer = [each for each in chosen if each != name]
+        if fewer and holds(_design([terms[each] for each in fewer]), target):
+            chosen = fewer
+    return list(dict.fromkeys(column for name in chosen for column in name))
+
+
+def _fits(design: Floats, target: Floats) -> bool:
+    """Whether the target is a weighted sum of the terms in most rows, apart from rounding."""
+    rows = np.ones(len(target), dtype=bool)
+    for _ in range(4):
+        some = design[rows]
+        errors = np.abs(target - design @ (_inverse(some.T @ some) @ (some.T @ target[rows])))
+        rows = errors <= np.quantile(errors, _FITTING)
+    # The typical distance between values: unlike the variance, a few large ones do not inflate it.
+    spread = (
+        np.median(np.abs(target - np.median(target)))
+        or np.abs(target[rows] - np.median(target)).mean()
+    )
+    return bool(errors[rows].mean() < _ROUNDING * spread)
+
+
+def _separates(design: Floats, target: Floats) -> bool:
+    """Whether a threshold on a weighted sum of the terms decides the class, by logistic regression.
+
+    A rule cuts through the rows, so some are close to it on both sides. Natural classes that are
+    easy to tell apart, such as species, have a gap between them instead.
+    """
+    smaller = min(target.sum(), len(target) - target.sum())
+    if smaller < 10 * design.shape[1]:  # few rows can be separated by chance
+        return False
+    weights = np.zeros(design.shape[1])
+    for _ in range(20):
+        chance = 1 / (1 + np.exp(-np.clip(design @ weights, -30, 30)))
+        curvature = design.T @ (design * (chance * (1 - chance))[:, None])
+        step = _inverse(curvature) @ (design.T @ (target - chance))
+        weights += step
+        score = design @ weights
+        errors = ((score > 0) != (target > 0)).sum()
+        if not errors or np.abs(step).max() < 1e-3:
+            break
+    if errors > _EXCEPTIONS * smaller:
+        return False
+    # In a gap between two clusters, fewer rows are near the threshold than a little farther out.
+    distance = np.abs(score) / score.std()
+    return bool((distance < 0.3).sum() > 0.4 * ((distance >= 0.3) & (distance < 0.6)).sum() > 0)
+
+
+def _conditions(quantities: Columns, categories: Columns, is_member: Mask) -> list[str]:
+    """The columns of a rule such as ``amount > 100 and country == "DE"`` that defines a class."""
+    excluded = {}
+    for name, values in quantities.items():
+        inside, outside = values[is_member], values[~is_member]
+        if not np.isnan(inside).any():
+            excluded[name] = ~((outside >= inside.min()) & (outside <= inside.max()))
+    for name, values in categories.items():
+        filled = np.nan_to_num(values, nan=np.inf)
+        if 10 * len(np.unique(filled[is_member])) <= is_member.sum():
+            excluded[name] = ~np.isin(filled[~is_member], filled[is_member])
+    remaining = np.ones(int((~is_member).sum()), dtype=bool)
+    names: list[str] = []
+    while excluded and len(names) < _MOST_CONDITIONS:
+        names.append(max(excluded, key=lambda name: (excluded[name] & remaining).sum()))
+        remaining &= ~excluded.pop(names[-1])
+        if remaining.sum() <= _EXCEPTIONS * min(is_member.sum(), len(remaining)):
+            return names
+    return []

@@ -1,0 +1,68 @@
+"""Finds the foreign keys that the shortest routes to the tables do not follow.
+
+Customers and stores may both refer to regions, which is reached through only one of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.guidance import ColumnName
+from tondo.app.starter.service.draft.links import Link, Links
+from tondo.app.starter.service.draft.measures import is_unique, matching_rows, shared_codes, take
+from tondo.app.starter.service.draft.preparing import Join, columns_of
+from tondo.app.starter.service.draft.tables import Table
+
+_NEARLY_ALL = 0.98
+
+
+def joined_with(
+    column: ColumnName, followed: Sequence[tuple[ColumnName, ColumnName]]
+) -> set[ColumnName]:
+    """The column, and those that have its value in a joined row."""
+    joined = {column}
+    while more := {end for pair in followed if joined & set(pair) for end in pair} - joined:
+        joined |= more
+    return joined
+
+
+def unfollowed_links(
+    tables: Mapping[str, Table],
+    links: Links,
+    followed: Sequence[tuple[ColumnName, ColumnName]],
+    is_redundant: Callable[[Link], bool],
+) -> list[Link]:
+    """The links to a table's key that no join implies, each pointing to that key."""
+
+    def is_key(column: ColumnName) -> bool:
+        return is_unique(tables[column[0]], links.whole_key(*column))
+
+    reached = {table for pair in followed for table, _ in pair}
+    others = [
+        link if is_key(link.target) else Link(link.target, link.source)
+        for link in dict.fromkeys(links.certain)
+        if link.tables <= reached and {link.source, link.target} not in map(set, followed)
+        if is_key(link.target) or is_key(link.source)
+    ]
+    unfollowed = [
+        link
+        for link in others
+        if link.target not in joined_with(link.source, followed)
+        if link in links.named or not is_redundant(link)
+    ]
+    for link in unfollowed:  # on the second way to a table, none of its own links is implied
+        unfollowed += [k for k in others if k.source[0] == link.target[0] and k not in unfollowed]
+    return unfollowed
+
+
+def repeats_key(table: Table, column: str, near: Table, join: Join, links: Links) -> bool:
+    """Whether a key only repeats that of the row in ``near``, as an order line's customer does."""
+    rows = matching_rows(columns_of(table, join.other_columns), columns_of(near, join.columns))
+    for owner, name in links.same_keys((table.name, column)):
+        if owner == near.name and (rows >= 0).any():
+            ours, theirs = shared_codes([table.columns[column]], [take(near.columns[name], rows)])
+            if np.mean((ours == theirs)[rows >= 0]) >= _NEARLY_ALL:
+                return True
+    return False

@@ -1,0 +1,47 @@
+"""Finds event times in the future, whose rows ``ingest`` rejects."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import Ints, Mask
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.clock import SystemClock
+from tondo.features.durations import DAY
+from tondo.features.offline.ingest import FUTURE_TOLERANCE
+from tondo.training.package.arrays import Floats
+
+
+def is_plausible(times: Ints | Floats) -> Mask:
+    """Which event times (µs) may decide periods and windows: not those like 9999-12-31.
+
+    If all are more than a year ahead, they were shifted, and all count.
+    """
+    is_near = times <= SystemClock().now() + 365 * DAY
+    return is_near if is_near.any() else ~np.isnan(times)
+
+
+def future_notes(sources: Iterable[tuple[Table, str]]) -> list[str]:
+    """A warning for each table with such rows. ``sources`` have their event time, or ""."""
+    latest, notes = SystemClock().now() + FUTURE_TOLERANCE, []
+    for table, name in sources:
+        if not name or name not in table.columns:
+            continue
+        times = table.columns[name].times
+        if not (count := int((times > latest).sum())):
+            continue
+        year = times.max().astype("datetime64[us]").astype("datetime64[Y]")
+        where = f"{name} of {table.name} is in the future (up to {year})"
+        if count == len(times):
+            notes.append(
+                f"Warning: {where} in all rows, so ingest will reject them all, and no model can "
+                "learn from them. If the dates were shifted, such as for privacy, move them into "
+                "the past by the same amount in all files, and run tondo init again."
+            )
+        else:
+            notes.append(
+                f"Warning: {where} in {count:,} of {table.rows:,} rows, which ingest will reject."
+            )
+    return notes

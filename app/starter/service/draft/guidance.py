@@ -1,0 +1,158 @@
+"""The options --key, --link and --keep, and interactive questions about the tables."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.column_names import find_column
+from tondo.app.starter.service.draft.ids import has_whole_numbers
+from tondo.app.starter.service.draft.tables import Column, Table
+
+Ask = Callable[[str, Sequence[str]], str]
+"""Asks the user to choose one of the answers; returns "" if there is no terminal."""
+ColumnName = tuple[str, str]
+"""The names of a table and of one of its columns."""
+FILE = "<file>"
+"""The scope of an id that starts again in each file."""
+LINK_BY_PLACE = (
+    "To use the earlier rows of a table by date, add a column such as region to both files "
+    "(one value for all rows will do), and "
+)
+
+
+def no_answer(question: str, answers: Sequence[str]) -> str:
+    """The ``Ask`` for when there is nobody to ask."""
+    return ""
+
+
+@dataclass(frozen=True, slots=True)
+class Guidance:
+    """The options ``--key``, ``--link`` and ``--keep``, with the names that definitions use.
+
+    ``key`` has columns of the table to learn from. ``unlinked`` columns must not be linked. In
+    ``keep``, an empty column name stands for the rows of a table. ``answer`` is ``--answer``.
+    ``within`` maps an id to the column in which it is unique, to ``FILE``, or to "" if it is the
+    same everywhere. ``ids`` is ``--id``, and ``drops_duplicates`` is ``--duplicates`` by table.
+    """
+
+    key: tuple[str, ...] = ()
+    links: tuple[tuple[ColumnName, ColumnName], ...] = ()
+    unlinked: frozenset[ColumnName] = frozenset()
+    keep: frozenset[ColumnName] = frozenset()
+    ask: Ask = no_answer
+    answer: str = ""
+    within: Mapping[ColumnName, str] = field(default_factory=dict)
+    ids: frozenset[ColumnName] = frozenset()
+    drops_duplicates: Mapping[str, bool] = field(default_factory=dict)
+
+    def decides(self, question: str) -> bool | None:
+        """The user's yes or no; None without an answer."""
+        answer = self.ask(question, ("yes", "no")).casefold()
+        return {"yes": True, "y": True, "no": False, "n": False}.get(answer)
+
+    def confirms(self, question: str) -> bool:
+        """Whether the user answers yes; false without a terminal."""
+        return bool(self.decides(question))
+
+
+def read_guidance(
+    tables: Sequence[Table],
+    predicted: ColumnName,
+    *,
+    key: Sequence[str],
+    link: Sequence[str],
+    keep: Sequence[str],
+    ask: Ask,
+) -> Guidance:
+    """Resolves the options as they were typed. Raises BadInput for those that cannot work."""
+    main = next(table for table in tables if table.name == predicted[0])
+
+    def find(spelling: str, option: str, among: Sequence[Table]) -> ColumnName:
+        return find_option_column(among, predicted, spelling, option)
+
+    def key_column(spelling: str) -> str:
+        table, name = find(spelling, "--key", tables)
+        if table != main.name:
+            raise BadInput(
+                f"--key needs a column of {main.name}, but {name} is in {table}",
+                f"Join that column to the file of {main.name}.",
+            )
+        return name
+
+    links: list[tuple[ColumnName, ColumnName]] = []
+    unlinked: set[ColumnName] = set()
+    for text in link:
+        left, equals, right = (part.strip() for part in text.partition("="))
+        if not (left and equals and right):
+            raise BadInput(
+                f"--link {text} does not name two columns",
+                "Write --link TABLE.COLUMN=TABLE.COLUMN, or TABLE.COLUMN=none for no link.",
+            )
+        start = find(left, "--link", tables)
+        if right.casefold() == "none":
+            unlinked.add(start)
+            continue
+        others = [table for table in tables if table.name != start[0]]
+        if not others or right.casefold().startswith(f"{start[0]}."):
+            raise BadInput(
+                f"--link {text} does not connect two different tables",
+                "Add the other table with --data, and write --link TABLE.COLUMN=TABLE.COLUMN.",
+            )
+        links.append((start, find(right, "--link", others)))
+    if both := unlinked & {end for ends in links for end in ends}:
+        raise BadInput(
+            f"--link both sets and removes a link of {'.'.join(min(both))}",
+            "Leave out one of the two.",
+        )
+    whole = {table.name for table in tables if table is not main} - set(main.columns)
+    return Guidance(
+        key=tuple(dict.fromkeys(key_column(name) for name in listed(key))),
+        links=tuple(links),
+        unlinked=frozenset(unlinked),
+        keep=frozenset(
+            (name, "") if name in whole else find(name, "--keep", tables) for name in listed(keep)
+        ),
+        ask=ask,
+    )
+
+
+def find_option_column(
+    tables: Sequence[Table], predicted: ColumnName, spelling: str, option: str
+) -> ColumnName:
+    """The column that an option names. Raises BadInput if the option cannot apply to it."""
+    table, column = _find_column(tables, predicted[0], spelling, option)
+    if (table.name, column.name) == predicted:
+        raise BadInput(
+            f"{option} names {column.name}, which is the column to predict",
+            f"Name another column with {option}.",
+        )
+    if option == "--link" and column.dtype == "time":
+        raise BadInput(
+            f"{table.name}.{column.name} cannot be a key, because its type is time",
+            f"{LINK_BY_PLACE}name that with --link.",
+        )
+    if option != "--keep" and not (column.is_key or has_whole_numbers(column)):
+        raise BadInput(
+            f"{table.name}.{column.name} cannot be a key, because its type is {column.dtype}",
+            f"Name a column of integers or text with {option}.",
+        )
+    return table.name, column.name
+
+
+def listed(options: Sequence[str]) -> list[str]:
+    """The names in options that may each have several, separated by commas."""
+    return [name.strip() for text in options for name in text.split(",") if name.strip()]
+
+
+def _find_column(
+    tables: Sequence[Table], main: str, spelling: str, option: str
+) -> tuple[Table, Column]:
+    """A name that several tables have means the column of the table to learn from."""
+    if first := [table for table in tables if table.name == main]:
+        try:
+            return find_column(first, spelling, option)
+        except BadInput:
+            pass
+    return find_column(tables, spelling, option)

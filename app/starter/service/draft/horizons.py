@@ -1,0 +1,165 @@
+"""Finds how far a label looks ahead, and keeps the periods of a split that far apart.
+
+A label such as "defaults within a year" is shared by the consecutive rows of a loan. Training rows
+just before the test period would tell a model the outcomes of that period.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import (
+    correlation,
+    count_groups,
+    group_agreement,
+    key_codes,
+    numbers,
+)
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.periods import has_room
+from tondo.app.starter.service.draft.split_notes import group_split_notes
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY, HOUR, MILLISECOND, SECOND
+from tondo.training.leaks import explained
+
+_MINUTE = 60 * SECOND
+_UNITS = {
+    "min|mins|minutes?": _MINUTE,
+    "h|hrs?|hours?": HOUR,
+    "d|days?": DAY,
+    "w|wks?|weeks?": 7 * DAY,
+    "m|mos?|mths?|months?": 30.5 * DAY,
+    "q|quarters?": 92 * DAY,
+    "y|yrs?|years?": 365.25 * DAY,
+}
+_FORWARD = "next|within|following|coming|future|forward|fwd|ahead|after|later|in"
+_BACKWARD = re.compile(r"(^|_)(last|past|prev|previous|prior|trailing|ago|per)(_|\d|$)")
+_SIMILAR, _FADING = 0.45, 0.35
+"""The correlation of consecutive outcomes, and its fall with distance, that suggest an overlap."""
+_SHARED = 0.15
+_FEWEST_PAIRS, _FEWEST_SUBJECTS, _MOST_ROWS = 100, 20, 50_000
+_LAGS = (*range(1, 16), 18, 21, 24, 28, 32, 40, 48, 60, 75, 90, 120, 180, 270, 365)
+
+
+@dataclass(frozen=True, slots=True)
+class Separation:
+    """How test outcomes are kept out of training: by a ``gap`` (µs), or ``by`` subject."""
+
+    gap: int = 0
+    by: tuple[str, ...] = ()
+    notes: Sequence[str] = ()
+
+
+def named_horizon(table: Table, time: str, label: str) -> int:
+    """The time (µs) that a name such as ``default_next_12m`` looks ahead; 0 for other names."""
+    name = label.casefold()
+    if _BACKWARD.search(name):
+        return 0
+    is_forward = re.search(rf"(^|_)({_FORWARD})(_|\d|$)", name)
+    for spellings, unit in _UNITS.items():
+        match = re.search(rf"(?:(\d+)_?|(?:^|_)(?:next|following)_)({spellings})(_|$)", name)
+        if not match or (match[2] == "m" and not is_forward):  # as in temperature_2m
+            continue
+        is_minutes = match[2] == "m" and np.ptp(table.columns[time].times) < 60 * DAY
+        return _rounded_up(int(match[1] or 1) * (_MINUTE if is_minutes else unit))
+    return DAY if "tomorrow" in name else 0
+
+
+def separate(
+    table: Table,
+    time: str,
+    outcome: Outcome,
+    subjects: Sequence[tuple[str, ...]],
+    *,
+    is_forecast: bool,
+) -> Separation:
+    """How to split a table with times. ``subjects`` are keys that repeat, the likeliest first."""
+    label, key = outcome.column.name, subjects[0] if subjects else ()
+    horizon = named_horizon(table, time, label)
+    why, is_certain = f"{label} seems to look {duration_text(horizon)} ahead", bool(horizon)
+    if not is_forecast:
+        overlaps = {each: _overlap(table, time, outcome, each) for each in (*subjects, ())}
+        if any(overlaps.values()):
+            key = max(overlaps, key=lambda each: (bool(each and overlaps[each]), overlaps[each]))
+        if not horizon:
+            horizon = overlaps[key]
+            same = f" for the same {' and '.join(key)}" if key else ""
+            why = (
+                f"{label} stays alike{same} for about {duration_text(horizon)}, and may look ahead"
+            )
+    if not horizon:
+        return Separation()
+    if has_room(table.columns[time], outcome, horizon):
+        note = f"{why}, so the split leaves that gap between its periods: see GAP in model.py."
+        return Separation(gap=horizon, notes=[note])
+    why += ", but the rows cover too little time for such a gap in the split"
+    # A quantity such as a country's population changes slowly without looking ahead.
+    is_likely = is_certain or outcome.answer != "value"
+    has_subjects = bool(key) and count_groups(key_codes(table, key)) >= _FEWEST_SUBJECTS
+    if is_likely and has_subjects and not (is_forecast or _follows_time(table, time, outcome)):
+        return Separation(by=key, notes=[f"{why}.", *group_split_notes(table, key, "")])
+    check = f"Check: {why}. If it is only known that much later, the score may be too high."
+    return Separation(notes=[check] if is_likely else [])
+
+
+def _follows_time(table: Table, time: str, outcome: Outcome) -> bool:
+    """Whether subjects share the outcomes of a period, which a split by subject would reveal."""
+    times, outcomes = numbers(table.columns[time]), outcome.numbers()
+    rows = ~(np.isnan(times) | np.isnan(outcomes[:, 0]))
+    same_moment = group_agreement(key_codes(table, [time]), outcomes)
+    return max(same_moment, explained(times[rows], outcomes[rows])) > _SHARED
+
+
+def duration_text(length: int) -> str:
+    """A horizon in words, such as "7 days"."""
+    count, unit = duration_parts(length)
+    return f"{count} {unit.removesuffix('s') if count == 1 else unit}"
+
+
+def duration_parts(length: int) -> tuple[int, str]:
+    """A horizon as a number of its largest whole unit."""
+    units = {"days": DAY, "hours": HOUR, "minutes": _MINUTE, "seconds": SECOND}
+    units |= {"milliseconds": MILLISECOND, "microseconds": 1}
+    unit = next(name for name, size in units.items() if length % size == 0)
+    return length // units[unit], unit
+
+
+def _rounded_up(length: float) -> int:
+    unit = DAY if length >= 3 * DAY else HOUR if length >= 3 * HOUR else _MINUTE
+    return math.ceil(length / unit) * unit
+
+
+def _overlap(table: Table, time: str, outcome: Outcome, key: tuple[str, ...]) -> int:
+    """The time (µs) over which a subject's outcomes cease to be alike; 0 if they never are.
+
+    It is also 0 if they stay equally alike at any distance, as those of a risky customer do.
+    """
+    times, outcomes = numbers(table.columns[time]), outcome.numbers()
+    values = outcomes[:, np.argmax(np.nanvar(outcomes, axis=0))]
+    codes = key_codes(table, key) if key else np.zeros(table.rows, np.int64)
+    rows = np.flatnonzero((codes >= 0) & ~np.isnan(times) & ~np.isnan(values))
+    rows = rows[np.lexsort((times[rows], codes[rows]))][:_MOST_ROWS]
+    # Rows of one moment, such as the lines of an order, are on the same side of any split.
+    is_new = (np.diff(codes[rows], prepend=-1) != 0) | (np.diff(times[rows], prepend=np.nan) != 0)
+    codes, times, values = (each[rows[is_new]] for each in (codes, times, values))
+    likeness, distances = [], []
+    for lag in _LAGS:
+        first = np.flatnonzero(codes[lag:] == codes[:-lag])
+        if len(first) < _FEWEST_PAIRS:
+            break
+        likeness.append(correlation(values[first], values[first + lag]))
+        distances.append(float(np.median(times[first + lag] - times[first])))
+        if likeness[0] < _SIMILAR or likeness[-1] <= 0:
+            break
+    if not likeness:
+        return 0
+    floor = max(0.0, min(likeness))
+    if likeness[0] - floor < _FADING:
+        return 0
+    faded = floor + 0.05 * (likeness[0] - floor)
+    return _rounded_up(next(d for d, c in zip(distances, likeness, strict=True) if c <= faded))

@@ -1,0 +1,166 @@
+"""Measures whether an id means the same thing in different scopes, such as files or stores."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from functools import cached_property
+
+import numpy as np
+
+from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.file_rows import beyond_chance
+from tondo.app.starter.service.draft.ids import as_key
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    combined,
+    correlation,
+    count_groups,
+    count_pairs,
+    group_codes,
+    group_means,
+    is_number,
+    key_codes,
+    numbers,
+    take,
+)
+from tondo.app.starter.service.draft.tables import Column, Table
+
+_ENOUGH, _MANY, _SAMPLE, _MOST_COLUMNS = 10, 100, 30_000, 30
+_ALIKE, _DENSE, _NEARLY_ALL = 0.5, 0.8, 0.95
+
+
+class IdScopes:
+    """The evidence in one table. ``scopes`` numbers the scope of each row, or is -1."""
+
+    def __init__(self, table: Table, key: str, scopes: Ints) -> None:
+        self._table, self._key = table, as_key(table.columns[key])
+        ids = group_codes([self._key.values])
+        # A sample must have all rows of its ids.
+        is_sampled = ids % max(1, min(table.rows // _SAMPLE, count_groups(ids) // 100)) == 0
+        self._rows = np.flatnonzero((ids >= 0) & (scopes >= 0) & is_sampled)
+        self._ids, self._scopes = combined(ids[self._rows]), scopes[self._rows]
+        self._things = combined(self._ids, self._scopes)
+        self._first = np.unique(self._things, return_index=True)[1]
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether enough ids occur in several scopes for the question to matter."""
+        repeats = len(self._first) - count_groups(self._ids)
+        return repeats >= max(_ENOUGH, 0.05 * count_groups(self._ids))
+
+    @property
+    def is_unique(self) -> bool:
+        """Whether a scope has each id once, and not by chance; a few mistakes are allowed."""
+        expected = count_pairs(self._ids) * _chance(self._scopes)
+        return expected >= 4 and count_pairs(self._things) <= 0.1 * expected
+
+    @cached_property
+    def agrees(self) -> bool:
+        """Whether rows of different scopes with the same id are alike in some other column."""
+        # Pairs in the order of the rows would be alike in any column by which those are sorted.
+        a, b = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
+        order = numbers(take(self._key, self._rows))
+        for column in self._others() if len(a) else ():
+            codes = group_codes([column.values]) + 1
+            chance = _chance(codes)
+            values = numbers(column)
+            values = values - group_means(self._scopes, values)[self._scopes]
+            if column.dtype != "str" and abs(correlation(order, values)) > _ALIKE:
+                is_exact = (codes[a] == codes[b]).mean() > _NEARLY_ALL
+                if column.dtype != "time" or not is_exact:
+                    continue  # it grows with the id in every scope, as a date or a counter does
+            is_telling = len(a) * (1 - chance) >= _ENOUGH / 2
+            if is_telling and beyond_chance((codes[a] == codes[b]).mean(), chance) > _ALIKE:
+                return True
+            limit = max(_ALIKE, 3 / np.sqrt(len(a)))
+            if is_number(column) and correlation(values[a], values[b]) > limit:
+                return True
+        return False
+
+    def attributes(self, *, over_time: bool) -> list[str]:
+        """The columns that are constant for an id within a scope, but not for the whole scope.
+
+        With ``over_time``, rows of the same moment, such as the lines of an order, prove nothing.
+        """
+        a, b = self._repeats(over_time=over_time)
+        names = []
+        for column in self._others() if len(a) else ():
+            codes = group_codes([column.values]) + 1
+            chance = count_pairs(combined(codes, self._scopes)) / count_pairs(self._scopes)
+            is_telling = len(a) * (1 - chance) >= _ENOUGH
+            if is_telling and beyond_chance((codes[a] == codes[b]).mean(), chance) > _NEARLY_ALL:
+                names.append(column.name)
+        return names
+
+    def levels(self) -> list[str]:
+        """The numbers that stay alike over time for an id in a scope, but not across scopes."""
+        a, b = self._repeats(over_time=True)
+        c, d = _neighbors(self._first[np.argsort(self._scopes[self._first])], self._ids)
+        before, after = self._scope_changes()
+        names = []
+        for column in filter(is_number, self._others()) if min(len(a), len(c)) >= _MANY else ():
+            values = numbers(column)
+            values = values - group_means(self._scopes, values)[self._scopes]
+            if correlation(values[before], values[after]) > _ALIKE:
+                continue  # it follows the time in all scopes, as a row number does
+            is_unrelated = abs(correlation(values[c], values[d])) < 3 / np.sqrt(len(c))
+            if is_unrelated and correlation(values[a], values[b]) > _ALIKE:
+                names.append(column.name)
+        return names
+
+    @property
+    def has_own_ranges(self) -> bool:
+        """Whether each scope counts up from the first id, but they end at different ids."""
+        values = take(self._key, self._rows[self._first]).values
+        ranks = np.unique(values.to_numpy(zero_copy_only=False), return_inverse=True)[1]
+        scopes = combined(self._scopes[self._first])
+        ends = np.zeros(count_groups(scopes))
+        np.maximum.at(ends, scopes, ranks + 1)
+        is_dense = (np.bincount(scopes) >= _DENSE * ends).all()
+        return bool(is_dense and _ENOUGH <= ends.min() <= _DENSE * ends.max() - _ENOUGH / 2)
+
+    @property
+    def counts_events(self) -> bool:
+        """Whether a scope's later rows have the higher ids, as with order numbers."""
+        if not (time := event_time(self._table)):
+            return False
+        rows, scopes = self._rows[self._first], self._scopes[self._first]
+        ids = take(self._key, rows).values.to_numpy(zero_copy_only=False)
+        a, b = _neighbors(np.argsort(ids), scopes)
+        times = numbers(take(self._table.columns[time], rows))
+        return bool((times[b] > times[a]).sum() >= _ENOUGH * (1 + (times[b] < times[a]).sum()))
+
+    def _repeats(self, *, over_time: bool) -> tuple[Ints, Ints]:
+        """Pairs of rows with the same id and scope."""
+        rows = np.arange(len(self._rows))
+        if over_time and (time := event_time(self._table)):
+            moments = key_codes(self._table, [time])[self._rows]
+            rows = np.unique(combined(self._things, moments), return_index=True)[1]
+        return _neighbors(rows, self._things)
+
+    def _scope_changes(self) -> tuple[Ints, Ints]:
+        """Pairs of successive rows with the same id, but different scopes."""
+        rows = np.arange(len(self._rows))
+        if time := event_time(self._table):
+            rows = np.argsort(numbers(take(self._table.columns[time], self._rows)))
+        a, b = _neighbors(rows, self._ids)
+        is_change = self._scopes[a] != self._scopes[b]
+        return a[is_change], b[is_change]
+
+    def _others(self) -> Iterator[Column]:
+        for name, column in list(self._table.columns.items())[:_MOST_COLUMNS]:
+            if name != self._key.name and "<" not in column.dtype and column.distinct > 1:
+                yield take(column, self._rows)
+
+
+def _neighbors(rows: Ints, groups: Ints) -> tuple[Ints, Ints]:
+    """Pairs each of the rows with the next one of its group."""
+    rows = rows[np.argsort(groups[rows], kind="stable")]
+    is_pair = np.diff(groups[rows]) == 0
+    return rows[:-1][is_pair], rows[1:][is_pair]
+
+
+def _chance(codes: Ints) -> float:
+    """The probability that two rows have the same code."""
+    return count_pairs(codes) / max(1, math.comb(len(codes), 2))

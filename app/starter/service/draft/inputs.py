@@ -1,0 +1,190 @@
+"""Decides which columns of the table to learn from would be known when a prediction is made."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.event_times import is_period_of, later_share, often_later
+from tondo.app.starter.service.draft.ids import is_row_id
+from tondo.app.starter.service.draft.key_names import names_a_row_number
+from tondo.app.starter.service.draft.leaks import GroupOutcomes, comes_with
+from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotals
+from tondo.app.starter.service.draft.measures import is_unique, numbers, take
+from tondo.app.starter.service.draft.related import Related
+from tondo.app.starter.service.draft.routes import Routes
+from tondo.app.starter.service.draft.screening import Screening
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.views import Facts
+
+_MOST_GROUPINGS = 5
+_OFTEN = 0.05
+"""A time that is after the row's own in more of the rows than this was written afterwards."""
+
+
+def usable_columns(
+    table: Table,
+    names: Sequence[str],
+    time: str,
+    ids: Mapping[str, tuple[str, ...]],
+    screening: Screening,
+    *,
+    has_same_row: bool,
+) -> list[str]:
+    """Those of the columns that say something, and that do not give the outcome away alone.
+
+    ``ids`` maps each id to its whole key, which may include a tenant.
+    ``has_same_row`` says that the model reads values of the row that it predicts.
+    """
+    outcome = screening.evidence.outcome
+    repeated = [name for name in names if name in ids and not is_unique(table, ids[name])]
+    groups = {
+        name: GroupOutcomes(outcome, [table.columns[each] for each in ids[name]])
+        for name in (repeated[:_MOST_GROUPINGS] if has_same_row else ())
+    }
+    usable = []
+    for name in names:
+        column = table.columns[name]
+        if not screening.keeps(table.name, name):
+            if names_a_row_number(name) and is_row_id(column):
+                screening.leave_out(table.name, name, "it is unique in nearly every row")
+                continue
+            why = _leak(column, name in ids, groups, screening) if has_same_row else ""
+            if why and screening.suspect(table.name, name, why):
+                continue
+            if not why and (why := _useless(table, column, time)):
+                screening.leave_out(table.name, name, why)
+                continue
+            if has_same_row and name not in ids and not why:
+                values = take(column, screening.evidence.rows)
+                screening.warn(table.name, name, screening.evidence.warning(values))
+        usable.append(name)
+    return usable
+
+
+def without_totals(
+    table: Table,
+    names: Sequence[str],
+    ids: Mapping[str, tuple[str, ...]],
+    routes: Routes,
+    totals: LifetimeTotals,
+    screening: Screening,
+) -> list[str]:
+    """The columns without lifetime totals, such as those that an export has joined to each row."""
+    repeated = [
+        ids[name] for name in table.columns if name in ids and not is_unique(table, ids[name])
+    ]
+    linked = [join.columns for joins in routes.joins.values() for join in joins]
+    keys = dict.fromkeys([*repeated[:_MOST_GROUPINGS], *linked])
+
+    def is_total(name: str) -> bool:
+        why = next(filter(None, (totals.reason(key, table.columns[name]) for key in keys)), "")
+        return bool(why) and screening.suspect(table.name, name, why)
+
+    return [name for name in names if name in ids or not is_total(name)]
+
+
+def _leak(
+    column: Column,
+    is_id: bool,
+    groups: dict[str, GroupOutcomes],
+    screening: Screening,
+) -> str:
+    evidence = screening.evidence
+    if why := evidence.leak(take(column, evidence.rows), is_id=is_row_id(column)):
+        return why
+    if comes_with(column, evidence.outcome.column):
+        return f"it is empty in nearly the same rows as {evidence.outcome.column.name}"
+    keys = (key for key, outcomes in groups.items() if not is_id and outcomes.include(column))
+    return next((screening.computed_from_outcome([key]) for key in keys), "")
+
+
+def _useless(table: Table, column: Column, time: str) -> str:
+    if time and column.dtype == "time":
+        if is_period_of(column, table.columns[time]):
+            return f"it is only a rounded form of {time}"
+        if (share := later_share(column, table.columns[time], or_equal=True)) > 0.5:
+            return f"it is not before {time} in {share:.0%} of the rows that have both"
+        if later_share(column, table.columns[time]) > _OFTEN:
+            return often_later(column.name, time)
+    if not column.known:
+        return "it has no values"
+    if "<" in column.dtype:
+        has_one_length = len(pc.list_value_length(column.values).unique()) == 1
+        why = "init only uses the length of a list, which is the same in all rows"
+        return f"{why}. To use the items, give each its own column" if has_one_length else ""
+    if column.distinct < 2 and column.known < table.rows:
+        return (
+            f"it has one value in {column.known:,} rows and is empty in the other "
+            f"{table.rows - column.known:,}. If that matters, add --keep {column.name}"
+        )
+    if column.distinct < 2:
+        return "it has the same value in all rows"
+    if is_row_id(column) or (column.dtype == "str" and column.distinct > column.known // 2):
+        if column.distinct >= 0.98 * table.rows:
+            return "it is unique in nearly every row"
+        if column.known < _OFTEN * table.rows:
+            return f"it is empty in all but {column.known:,} of {table.rows:,} rows"
+        return f"it has too many different values: {column.distinct:,} in {column.known:,} cells"
+    return ""
+
+
+def drop_determining(
+    table: Table,
+    time: str,
+    names: Sequence[str],
+    ids: Collection[str],
+    related: Related,
+    screening: Screening,
+) -> tuple[list[str], list[Facts]]:
+    """The columns and the facts without those from which the outcome can be computed together."""
+    evidence = screening.evidence
+    places = {name: (-1, name) for name in names if name not in ids}
+    columns = {name: take(table.columns[name], evidence.rows) for name in places}
+    owners = dict.fromkeys(places, table.name)
+    trusted: set[str] = set()
+    for (index, name), column in related.looked_up.items():
+        facts = related.facts[index]
+        label = f"{index}:{name}"
+        places[label], columns[label], owners[label] = (index, name), column, facts.table.name
+        if not is_unique(table, facts.columns):  # such as a list price, which many rows share
+            trusted.add(label)
+    moments = numbers(take(table.columns[time], evidence.rows)) if time else 0.0
+    for label, column in columns.items():
+        if column.dtype == "time":  # the model reads its age
+            ages = pa.array(moments - numbers(column), from_pandas=True)
+            columns[label] = Column(column.name, "float", ages)
+    dropped: set[tuple[int, str]] = set()
+    while members := evidence.determining(columns):
+        shown = [screening.label(owners[each], places[each][1]) for each in members]
+        together = " and ".join(dict.fromkeys(shown))
+        verb = "together determine" if len(set(shown)) > 1 else "determines"
+        why = f"{together} {verb} {evidence.outcome.column.name}"
+        suspects = evidence.implicated({each: columns[each] for each in members}, trusted)
+        if len(columns) == 1 and not dropped:
+            suspects = []  # without its only input there would be no model, so it gets a note
+        leaks = [m for m in suspects if screening.suspect(owners[m], places[m][1], why)]
+        if not leaks:
+            screening.note(f"Check: {why}, so the score will be close to perfect.")
+        # The other totals of a leaking column go with it.
+        leaks = [
+            n for n in columns if screening.label(owners[n], places[n][1]) in screening.suspects
+        ]
+        dropped |= {places[each] for each in leaks}
+        for each in leaks or members:
+            del columns[each]
+    members = evidence.nearly_determining(columns)
+    labels = list(dict.fromkeys(screening.label(owners[m], places[m][1]) for m in members))
+    if len(labels) > 1:
+        screening.note(
+            f"Check: {' and '.join(labels)} together predict {evidence.outcome.column.name} almost "
+            "perfectly. If one of them follows from it, remove that one from definitions.py."
+        )
+    facts_left = [
+        replace(facts, features=[name for name in facts.features if (index, name) not in dropped])
+        for index, facts in enumerate(related.facts)
+    ]
+    return [name for name in names if (-1, name) not in dropped], facts_left

@@ -1,0 +1,69 @@
+"""The options --within, --id and --duplicates, which say what identifies things and rows."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.column_names import find_column, find_table
+from tondo.app.starter.service.draft.guidance import (
+    FILE,
+    ColumnName,
+    Guidance,
+    find_option_column,
+    listed,
+)
+from tondo.app.starter.service.draft.tables import Table
+
+
+def with_key_options(
+    guidance: Guidance,
+    tables: Sequence[Table],
+    predicted: ColumnName,
+    *,
+    within: Sequence[str],
+    ids: Sequence[str],
+    duplicates: Sequence[str],
+) -> Guidance:
+    """Adds the options as they were typed. Raises BadInput for those that cannot work."""
+    named = frozenset(find_option_column(tables, predicted, name, "--id") for name in listed(ids))
+    if both := named & guidance.keep:
+        raise BadInput(
+            f"--id and --keep both name {'.'.join(min(both))}", "Leave out one of the two."
+        )
+    return replace(
+        guidance,
+        ids=named,
+        within=dict(_scope(text, tables, predicted) for text in within),
+        drops_duplicates=dict(_duplicates(text, tables) for text in duplicates),
+    )
+
+
+def _scope(text: str, tables: Sequence[Table], predicted: ColumnName) -> tuple[ColumnName, str]:
+    left, _, right = (part.strip() for part in text.partition("="))
+    hint = "Write --within ID=COLUMN, --within ID=file or --within ID=none."
+    if not (left and right):
+        raise BadInput(f"--within {text} does not say where the id is unique", hint)
+    key = find_option_column(tables, predicted, left, "--within")
+    table = next(table for table in tables if table.name == key[0])
+    if right.casefold() == "none":
+        return key, ""
+    if right.casefold() == "file" and "file" not in table.columns:
+        if len(table.files) < 2:
+            raise BadInput(f"{table.name} has only one file", f"Leave out --within {text}.")
+        return key, FILE
+    if find_column([table], right, "--within")[1].name == key[1]:
+        raise BadInput(f"--within {text} names the same column twice", hint)
+    return key, find_option_column([table], predicted, right, "--within")[1]
+
+
+def _duplicates(text: str, tables: Sequence[Table]) -> tuple[str, bool]:
+    name, _, action = (part.strip() for part in text.rpartition("="))
+    if not name or action not in ("drop", "keep"):
+        example = tables[0].name
+        raise BadInput(
+            f"--duplicates {text} needs a table and either drop or keep",
+            f"For example, write --duplicates {example}=drop or --duplicates {example}=keep.",
+        )
+    return find_table(tables, name).name, action == "drop"

@@ -1,0 +1,54 @@
+"""Recognizes key/value tables, whose values must not be aggregated across attributes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import group_agreement, is_number, key_codes, numbers
+from tondo.app.starter.service.draft.screening import Screening
+from tondo.app.starter.service.draft.tables import Column, Table
+
+_VALUE = re.compile(r"(?:(.*)_)?(?:value|val|result|reading|answer)(?:_?(?:num\w*|int|float))?")
+_ATTRIBUTE = re.compile(
+    r"(meta|meta_key|key|attr|attribute|variable|metric|measure|measurement|property|field"
+    r"|param|parameter|setting|indicator|feature)(_?(name|key|id|code|type))?"
+)
+_DIFFERENT_RANGES, _FEWEST_ROWS = 0.6, 10
+
+
+def screen_key_values(table: Table, keys: Collection[str], screening: Screening) -> None:
+    """Leaves out values that another column names, or warns if only their ranges suggest that."""
+    attributes = [
+        name
+        for name, column in table.columns.items()
+        if column.is_key and name not in keys and 1 < column.distinct <= column.known / _FEWEST_ROWS
+        if not _VALUE.fullmatch(name)
+    ]
+    for name, column in table.columns.items():
+        if not (match := _VALUE.fullmatch(name)) or screening.keeps(table.name, name):
+            continue
+        label, topic = screening.label(table.name, name), match[1] or ""
+        # An order_value is one quantity, whatever else its table has.
+        if topic not in ("", "num", "numeric", "int", "float") and not _ATTRIBUTE.fullmatch(topic):
+            continue
+        if attribute := next(filter(_ATTRIBUTE.fullmatch, attributes), ""):
+            why = (
+                f"it seems to mean something else for each {attribute}. Give each {attribute} its "
+                f"own column, or add --keep {label} to aggregate them together"
+            )
+            screening.leave_out(table.name, name, why)
+            screening.suspects.append(label)
+        elif attribute := next((n for n in attributes if _sets_range(table, n, column)), ""):
+            note = (
+                f"Check: {label} has another range for each {attribute}, but all are aggregated "
+                f"together. If they are different quantities, give each {attribute} its own column."
+            )
+            screening.warn(table.name, name, note)
+
+
+def _sets_range(table: Table, attribute: str, column: Column) -> bool:
+    sizes, codes = np.arcsinh(numbers(column)), key_codes(table, [attribute])
+    return is_number(column) and group_agreement(codes, sizes) > _DIFFERENT_RANGES

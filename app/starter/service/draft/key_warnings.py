@@ -1,0 +1,78 @@
+"""Warns of keys that tie rows together in a way that the project does not handle."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.event_times import event_time, find_validity
+from tondo.app.starter.service.draft.id_scopes import IdScopes
+from tondo.app.starter.service.draft.ids import is_category, is_named_id
+from tondo.app.starter.service.draft.key_names import is_own_key, names_an_entity
+from tondo.app.starter.service.draft.links import Links
+from tondo.app.starter.service.draft.measures import (
+    count_groups,
+    group_agreement,
+    group_codes,
+    key_codes,
+    matching_rows,
+    ranks_in_groups,
+    take,
+)
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.preparing import columns_of
+from tondo.app.starter.service.draft.splitting import has_one_outcome
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.views import Facts
+
+_FEWEST_REPEATS, _ALIKE = 100, 0.3
+
+
+def reused_id_notes(tables: Sequence[Table], links: Links) -> Iterator[str]:
+    """A note for each table whose own, linked id is shared by rows with nothing else in common."""
+    linked = links.columns() - set(links.tenants)
+    by_name = {table.name: table for table in tables}
+    for owner, name in sorted(key for key in linked if is_own_key(key[1], key[0])):
+        table, columns = by_name[owner], links.same_keys((owner, name))
+        if any(by_name[t].columns[n].is_unique for t, n in columns):
+            continue
+        lasts = any(names_an_entity(n) for _, n in columns)
+        if (lasts and event_time(table)) or find_validity(table, [name]):
+            continue  # the rows are versions
+        scopes = IdScopes(table, name, ranks_in_groups(key_codes(table, [name])))
+        if scopes.is_shared and not scopes.agrees:
+            yield (
+                f"Check: unrelated rows of {owner} have the same {name}, so links by it mix them "
+                "up. If the numbering starts again, say each year, give all linked tables a "
+                f"column for that, and add --within {owner}.{name}=COLUMN."
+            )
+
+
+def distant_subject_notes(
+    main: Table, outcome: Outcome, all_facts: Sequence[Facts], by: Sequence[str]
+) -> Iterator[str]:
+    """A note for each id in a linked table whose rows have similar outcomes, but are split up."""
+    for facts in all_facts:
+        table = facts.table
+        ids = [
+            column
+            for name, column in table.columns.items()
+            if name not in (*facts.keys, *main.columns)
+            if is_named_id(column) and not (column.is_unique or is_category(column))
+        ]
+        if not ids:
+            continue
+        matches = matching_rows(columns_of(main, facts.columns), columns_of(table, facts.keys))
+        parents, rows = np.unique(matches, return_index=True)
+        for column in ids:
+            codes = group_codes([take(column, parents).values])
+            if (codes >= 0).sum() - count_groups(codes) < _FEWEST_REPEATS:
+                continue
+            agreement = group_agreement(codes, outcome.numbers()[rows])
+            if has_one_outcome(agreement, outcome) or (by and agreement > _ALIKE):
+                yield (
+                    f"Check: rows with the same {table.name}.{column.name} tend to share their "
+                    f"{outcome.column.name}, and are in both training and test. To test on new "
+                    f"ones, copy that column into {main.name} and add --key {column.name}."
+                )

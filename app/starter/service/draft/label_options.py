@@ -1,0 +1,41 @@
+"""The option --blank-is-no, for a label that is a mark such as x, or else empty."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.guidance import Guidance
+from tondo.app.starter.service.draft.steps import MarkFilled
+from tondo.app.starter.service.draft.tables import Column, Table
+
+_NO = frozenset({"no", "n", "false", "f", "0", "0.0"})
+
+
+def with_blanks_as_no(table: Table, label: str, guidance: Guidance, *, is_requested: bool) -> Table:
+    """The table with a bool for a label that has one value and blanks, if the user agrees.
+
+    Raises BadInput if they do not, or if that ``is_requested`` for another kind of label.
+    """
+    column = table.columns[label]
+    blanks = table.rows - column.known
+    if column.distinct != 1 or not blanks:
+        if is_requested:
+            raise BadInput(
+                f"--blank-is-no needs a label with one value and blanks, but {label} has "
+                f"{column.distinct:,} different values and {blanks:,} blanks",
+                "Leave out this option. Rows with a blank label are then not learned from.",
+            )
+        return table
+    mark = column.values.drop_null()[0].as_py()
+    problem = f"{label} is {mark!r} in {column.known:,} rows and blank in the other {blanks:,}"
+    if str(mark).strip().casefold() in _NO:
+        raise BadInput(problem, "Write the other value into the blank cells where it applies.")
+    if not (is_requested or guidance.confirms(f"{problem}. Does blank mean no?")):
+        raise BadInput(problem, "If blank means no, add --blank-is-no.")
+    return replace(
+        table,
+        columns={**table.columns, label: Column(label, "bool", column.values.is_valid())},
+        steps=(*table.steps, MarkFilled(label, str(mark))),
+        changes=(*table.changes, f"has {label} as true for {mark!r} and false for a blank"),
+    )

@@ -1,0 +1,244 @@
+"""Finds the columns that give the outcome away, in its own table or through a link."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+import numpy as np
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.formulas import (
+    curve_columns,
+    formula_columns,
+    lookup_columns,
+    rule_columns,
+)
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    Mask,
+    correlation,
+    count_groups,
+    group_agreement,
+    group_codes,
+    group_means,
+    is_number,
+    numbers,
+    take,
+)
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.tables import Column
+from tondo.app.starter.service.draft.trial_model import TrialModel
+from tondo.training.leaks import TOO_GOOD, explained, leak
+from tondo.training.package.arrays import Floats
+
+_SAMPLE, _FORMULA_SAMPLE = 20_000, 3_000
+_SUSPICIOUS = 0.7
+"""The share of a yes/no outcome above which a single column deserves a warning."""
+_NOTICEABLE = 0.02
+_ENOUGH, _TOGETHER = 10, 0.9
+"""The rows without an outcome from which something follows, and the share that has to agree."""
+_FEWEST_GROUPS, _MOST_CATEGORIES, _MOST_COMPARED = 20, 30, 60
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """A sample of the rows with a known outcome, against which columns are tested.
+
+    The columns that its methods take have one value for each of ``rows``.
+    """
+
+    outcome: Outcome
+
+    @cached_property
+    def rows(self) -> Ints:
+        """The numbers of the sampled rows, in order."""
+        known = np.flatnonzero(~np.isnan(numbers(self.outcome.column)))
+        if len(known) <= _SAMPLE:
+            return known
+        return np.sort(np.random.default_rng(0).choice(known, _SAMPLE, replace=False))
+
+    @cached_property
+    def outcomes(self) -> Floats:
+        """The outcomes of the sampled rows, with a column for each class."""
+        return replace(self.outcome, column=take(self.outcome.column, self.rows)).numbers()
+
+    def explained(self, values: Floats) -> float:
+        """The share of the outcome that these values explain alone."""
+        return explained(values, self.outcomes)
+
+    def leak(self, column: Column, *, is_id: bool = False, limit: float = TOO_GOOD) -> str:
+        """Why a column may be a consequence of the outcome; "" if nothing suggests it."""
+        name, values = column.name, numbers(column)
+        if why := leak(name, values, self.outcomes, is_id=is_id, limit=limit):
+            return why
+        is_known = ~np.isnan(values)
+        if self.implies_outcome(is_known):
+            return f"{name} is filled in almost only for one value of {self.outcome.column.name}"
+        is_amount = is_number(column) and column.distinct > 2 and (values == 0).any()
+        if is_amount and self.implies_outcome(is_known & (values != 0)):
+            label = self.outcome.column.name
+            return f"{name} is nearly always zero or empty except for one value of {label}"
+        return ""
+
+    def implies_outcome(self, is_marked: Mask) -> bool:
+        """Whether only rows of one class are marked, as only returned orders have a refund."""
+        if self.outcome.answer != "probability" or is_marked.sum() < 2 * _ENOUGH:
+            return False
+        for is_member in (self.outcomes[:, 0] > 0, self.outcomes[:, 0] == 0):
+            is_pure = is_member[is_marked].mean() > 0.995
+            if is_pure and is_member.mean() < 0.6 and is_marked[is_member].mean() > 0.2:
+                return True
+        return False
+
+    def warning(self, column: Column) -> str:
+        """A warning for a column that is kept although it explains most of a yes/no outcome."""
+        if self.outcome.answer != "probability":
+            return ""
+        share = self.explained(numbers(column))
+        if share <= _SUSPICIOUS:
+            return ""
+        return (
+            f"Check: {column.name} alone explains {share:.0%} of the outcome. If it is not known "
+            "in advance, remove it from definitions.py."
+        )
+
+    def determining(self, columns: Mapping[str, Column]) -> list[str]:
+        """The names of columns from which the outcome can be computed; none if there are none."""
+        some = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
+        values = {name: numbers(column)[some] for name, column in columns.items()}
+        quantities = {n: values[n] for n, c in columns.items() if is_number(c) or c.dtype == "bool"}
+        categories = {
+            name: values[name]
+            for name, column in columns.items()
+            if (column.is_key or column.dtype == "bool") and column.distinct <= _MOST_CATEGORIES
+        }
+        outcomes, label = self.outcomes[some], self.outcome.column
+        names: list[str] = []
+        if is_number(label) and self.outcome.answer != "probability":
+            names = formula_columns(quantities, numbers(take(label, self.rows))[some])
+        if not names and self.outcome.answer != "value":
+            names = rule_columns(quantities, categories, outcomes)
+        return names or lookup_columns(categories, outcomes) or self._compared(columns)
+
+    def _compared(self, columns: Mapping[str, Column]) -> list[str]:
+        """Two columns whose equality is the outcome, such as the booked and the assigned room."""
+        if self.outcome.answer != "probability":
+            return []
+        keys = {n: c.values[:_FORMULA_SAMPLE] for n, c in columns.items() if c.is_key}
+        for a, b in itertools.combinations([*keys][:_MOST_COMPARED], 2):
+            if keys[a].type == keys[b].type:
+                is_equal = np.asarray(pc.equal(keys[a], keys[b]).fill_null(False), np.float64)
+                if abs(correlation(is_equal, self.outcomes[:_FORMULA_SAMPLE, 0])) > 0.99:
+                    return [a, b]
+        return []
+
+    def nearly_determining(self, columns: Mapping[str, Column]) -> list[str]:
+        """The names of a few columns from which a flexible model predicts almost perfectly."""
+        values = {name: numbers(column) for name, column in columns.items()}
+        if self.outcome.answer == "value":
+            some = slice(None, None, -(-len(self.rows) // _FORMULA_SAMPLE))
+            quantities = {n: values[n][some] for n, c in columns.items() if is_number(c)}
+            if names := curve_columns(quantities, self.outcomes[some, 0]):
+                return names
+        return TrialModel(values, self.outcomes).determining()
+
+    def presence_warning(self, table: str, is_listed: Mask) -> str:
+        """A warning for a table without a time if having a row in it predicts the outcome."""
+        share = self.explained(is_listed.astype(np.float64))
+        if share < _NOTICEABLE + 15 / len(is_listed):
+            return ""
+        name = self.outcome.column.name
+        effect = f"having a row in {table} explains {share:.0%} of {name}"
+        if self.outcome.answer == "probability":
+            listed, others = (self.outcomes[rows].mean() for rows in (is_listed, ~is_listed))
+            effect += f" (its rate is {listed:.0%} with one, and {others:.0%} without)"
+        return (
+            f"Check: {effect}. If such rows are added after the outcome, the score is too high: "
+            f"leave {table} out of --data, or add the time of each row."
+        )
+
+    def implicated(self, columns: Mapping[str, Column], trusted: Collection[str]) -> list[str]:
+        """Those of the columns that determine the outcome together which a model must not read.
+
+        The data cannot tell which of them come after the outcome. So only those stay that say
+        nothing about it alone, or that are ``trusted``, unless all of them are.
+        """
+        shares = {name: self.explained(numbers(column)) for name, column in columns.items()}
+        suspects = [name for name in columns if name not in trusted] or list(columns)
+        chance = 2 * min(32, len(self.rows) / 20) / len(self.rows)
+        strongest = max(suspects, key=lambda name: shares[name])
+        return [name for name in suspects if name == strongest or shares[name] > chance + 0.01]
+
+
+def comes_with(column: Column, outcome: Column) -> bool:
+    """Whether a column is missing where the outcome is, and almost nowhere else."""
+    if not _ENOUGH <= outcome.values.null_count < len(outcome.values):
+        return False
+    unknown = np.asarray(outcome.values.is_null())
+    missing = np.asarray(column.values.is_null())
+    return bool(missing[unknown].mean() > _TOGETHER and missing[~unknown].mean() < 1 - _TOGETHER)
+
+
+class GroupOutcomes:
+    """The outcomes of each group of rows, to recognise columns that were computed from them.
+
+    A customer's ``return_rate`` is such a column if it includes the orders to be predicted. An
+    honest column cannot be closer to a group's mean outcome than sampling noise allows, but such a
+    column is.
+    """
+
+    def __init__(self, outcome: Outcome, key: Collection[Column]) -> None:
+        is_usable = outcome.answer != "classes" or is_number(outcome.column)
+        plain = (
+            outcome.numbers()[:, 0] if outcome.answer == "probability" else numbers(outcome.column)
+        )
+        self._codes = group_codes([column.values for column in key])
+        known = (self._codes >= 0) & ~np.isnan(plain)
+        self._sizes = np.bincount(self._codes[known], minlength=count_groups(self._codes))
+        self._means = group_means(self._codes, plain)
+        unexplained = 1 - group_agreement(self._codes, plain)
+        is_usable = is_usable and (self._sizes > 1).sum() >= _FEWEST_GROUPS and unexplained > 1e-6
+        order = np.argsort(self._codes, kind="stable")
+        repeats = np.flatnonzero((np.diff(self._codes[order]) == 0) & known[order][1:])[:1_000]
+        self._pairs = order[repeats], order[repeats + 1]
+        self._noise = unexplained * float(np.nanvar(plain)) if is_usable and len(repeats) else 0.0
+
+    @property
+    def can_tell(self) -> bool:
+        """Whether enough groups have rows with different outcomes."""
+        return self._noise > 0
+
+    def include(self, column: Column) -> bool:
+        """Whether a column, with a value for every row, is its group's mean or total outcome."""
+        if not (self.can_tell and is_number(column)):
+            return False
+        values = numbers(column)
+        if (np.abs(values[self._pairs[0]] - values[self._pairs[1]]) > 0).mean() > 0.05:
+            return False  # it varies within groups
+        own = group_means(self._codes, values)
+        known = ~np.isnan(own) & (self._sizes > 0)
+        if (self._sizes[known] > 1).sum() < _FEWEST_GROUPS:
+            return False
+        sizes, means = self._sizes[known], self._means[known]
+        # With one winner in each race, or with ranks, the size of a group alone gives its mean.
+        limit = min(self._noise, self._misfit(np.column_stack([sizes, 1 / sizes]), means, sizes))
+        return limit > 1e-9 * self._noise and any(
+            self._misfit(each, means, sizes) < 0.25 * limit
+            for each in self._as_means(own[known], sizes)
+        )
+
+    @staticmethod
+    def _as_means(values: Floats, sizes: Ints) -> Iterator[Floats]:
+        yield values
+        yield values / sizes
+
+    @staticmethod
+    def _misfit(values: Floats, means: Floats, sizes: Ints) -> float:
+        """The variance of a single row that the errors of a linear fit of the means imply."""
+        weights = np.sqrt(sizes)
+        design = np.column_stack([values, np.ones(len(values))]) * weights[:, None]
+        errors = means * weights - design @ np.linalg.lstsq(design, means * weights, rcond=None)[0]
+        return float((errors**2).mean())

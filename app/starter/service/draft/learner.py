@@ -1,0 +1,53 @@
+"""Chooses how the model of a drafted project is fitted."""
+
+from __future__ import annotations
+
+import json
+
+from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.sentinels import real_times
+from tondo.features.durations import DAY
+
+_FEW_ROWS = 5_000
+_MOST_ROWS_TO_REFIT = 200_000
+"""With more rows, the validation rows add too little to be worth a second training."""
+_SMALL = {"eta": 0.05, "max_depth": 3, "subsample": 0.7, "colsample_bytree": 0.4}
+_LARGE = {"eta": 0.1, "max_depth": 6, "subsample": 0.8, "colsample_bytree": 0.8}
+_FEWEST_INPUTS = 5
+"""A tree can only learn how inputs interact if it gets several of them."""
+
+
+def learner_arguments(choices: Choices) -> dict[str, str]:
+    """The arguments of ``CanvasModel`` that control fitting, as Python source by name."""
+    rows, half_life = choices.main.rows, half_life_days(choices)
+    return {
+        "parameters": json.dumps(_parameters(choices)),
+        "rounds": "1000",
+        "early_stopping": "50",
+        "refit": "True" if rows <= _MOST_ROWS_TO_REFIT else "",
+        "half_life": f"days({half_life})" if half_life else "",
+    }
+
+
+def _parameters(choices: Choices) -> dict[str, float]:
+    parameters = _SMALL if choices.main.rows < _FEW_ROWS else _LARGE
+    inputs = (
+        len(choices.inputs)
+        + sum(len(facts.features) for facts in choices.facts)
+        + sum(1 + len(history.numbers) for history in choices.histories)
+    )
+    least_share = round(_FEWEST_INPUTS / max(inputs, _FEWEST_INPUTS), 1)
+    return parameters | {"colsample_bytree": max(parameters["colsample_bytree"], least_share)}
+
+
+def half_life_days(choices: Choices) -> int:
+    """Half of the time that the rows cover; 0 for a random split, or less than a week of rows.
+
+    That lets a model follow changes over time. If nothing changes, it costs about as much as
+    leaving out a tenth of the rows.
+    """
+    if choices.by:
+        return 0
+    times = real_times(choices.main.columns[choices.time].times)
+    days = int(times.max() - times.min()) // DAY
+    return days // 2 if days >= 7 else 0

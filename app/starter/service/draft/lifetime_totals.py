@@ -1,0 +1,350 @@
+"""Recognizes columns that were computed from all rows of an entity, including later ones.
+
+That a column predicts later rows proves nothing: a credit limit does so, too. But if a column was
+fixed in advance, the chance variation of earlier and later rows stays independent once its value is
+known. If it is their total, more in one part means less in the other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.end_rows import EndRows
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    Mask,
+    correlation,
+    count_groups,
+    is_number,
+    is_unique,
+    key_codes,
+    numbers,
+    shared_codes,
+)
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.preparing import Join, columns_of, counted_values
+from tondo.app.starter.service.draft.routes import Routes, time_of_events
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.training.package.arrays import Floats
+
+_FEWEST_ENTITIES, _MOST_ENTITIES, _MOST_COLUMNS = 15, 5_000, 30
+_FEWEST_INFORMATIVE = 8
+"""With fewer entities that differ from the usual value, columns match an aggregate by chance."""
+_FEW = 0.02
+_PIECES = 8
+"""A relation between two columns is fitted with this many straight pieces."""
+_STANDARD_ERRORS = 5
+_EQUAL = 0.002
+"""The share of an aggregate's variance that a column may leave unexplained and still equal it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Aggregate:
+    """An aggregate of each entity's rows: of all of them, and of the earlier and the later ones."""
+
+    name: str
+    overall: Floats
+    earlier: Floats
+    later: Floats
+
+
+class _Events:
+    """The rows of a table by entity. ``codes`` are the entities, -1 for rows that do not count."""
+
+    def __init__(self, codes: Ints, entities: int, times: Floats) -> None:
+        rows = np.flatnonzero((codes >= 0) & (codes < entities) & ~np.isnan(times))
+        self.rows = rows[np.lexsort((times[rows], codes[rows]))]
+        self.codes, self.times, self._entities = codes[self.rows], times[self.rows], entities
+        self.sizes = np.bincount(self.codes, minlength=entities).astype(np.float64)
+        self.positions = np.arange(len(rows)) - np.searchsorted(self.codes, self.codes)
+
+    def aggregate(self, name: str, kind: str, values: Floats, is_later: Mask) -> _Aggregate:
+        """``values`` and ``is_later`` are in the order of ``rows``."""
+        parts = (np.ones_like(is_later), ~is_later, is_later)
+        return _Aggregate(name, *(self._reduce(kind, values, part) for part in parts))
+
+    def _reduce(self, kind: str, values: Floats, is_counted: Mask) -> Floats:
+        is_counted = is_counted & ~np.isnan(values)
+        codes, values = self.codes[is_counted], values[is_counted]
+        if kind in ("sum", "mean"):
+            sums = np.bincount(codes, values, self._entities).astype(np.float64)
+            counts = np.bincount(codes, minlength=self._entities)
+            return sums if kind == "sum" else sums / np.where(counts, counts, np.nan)
+        result = np.full(self._entities, np.nan)
+        if kind == "last":
+            result[codes] = values
+        else:
+            (np.fmax if kind == "maximum" else np.fmin).at(result, codes, values)
+        return result
+
+
+@dataclass(frozen=True, slots=True)
+class _Aggregates:
+    """What a total of a table's rows may be.
+
+    ``counts`` divides the rows by time, and ``random_counts`` at random; both are None for a table
+    without a time.
+    """
+
+    sizes: Floats
+    counts: _Aggregate | None
+    random_counts: _Aggregate | None
+    means: Sequence[_Aggregate]
+    others: Sequence[_Aggregate]
+
+    def without(self, names: Collection[str]) -> _Aggregates:
+        """All but the aggregates with these names."""
+        means = [each for each in self.means if each.name not in names]
+        return replace(self, means=means, others=[a for a in self.others if a.name not in names])
+
+    def match(self, values: Floats, *, is_quantity: bool) -> str:
+        """The name of the aggregate from which the entities' values follow; "" if there is none."""
+        # The mean rank in a race follows from the number of starters, who are all known.
+        is_size = not self.counts and 1 - correlation(values, self.sizes) ** 2 <= _EQUAL
+        for each in (self.counts, *self.means, *self.others):
+            if each and is_quantity and not is_size and _equals(values, each):
+                return each.name
+        if (
+            self.counts
+            and self.random_counts
+            # Rows at regular intervals also vary less than chance would, but not between periods.
+            and _includes(values, self.random_counts)
+            and _partial_correlation(self.counts, [values])[0] < -0.1
+        ):
+            return self.counts.name
+        as_mean = values / np.where(self.sizes, self.sizes, np.nan)
+        for each in self.means:
+            for guess in (values, as_mean) if is_quantity else (values,):
+                is_related = not is_quantity or abs(correlation(guess, each.overall)) > 0.15
+                if is_related and _includes(guess, each, self.sizes):
+                    return each.name
+        return ""
+
+
+class LifetimeTotals:
+    """Tests columns against the rows of ``main``, and of other timed tables, with the same key."""
+
+    def __init__(self, main: Table, time: str, outcome: Outcome, routes: Routes) -> None:
+        self._main, self._time, self._outcome, self._routes = main, time, outcome, routes
+        self._aggregates: dict[tuple[str, ...], list[_Aggregates]] = {}
+        self._end_rows: dict[tuple[str, ...], EndRows] = {}
+        self._codes: dict[tuple[str, ...], Ints] = {}
+        self._moments = numbers(main.columns[time]) if time else np.zeros(main.rows)
+        self._is_labeled = ~np.isnan(numbers(outcome.column)) & ~np.isnan(self._moments)
+
+    def reason(self, key: tuple[str, ...], column: Column) -> str:
+        """Why a column with a value for each row of ``main`` is such a total; "" if it is none."""
+        is_category = column.dtype in ("str", "bool") and column.distinct <= _PIECES
+        if "<" in column.dtype or column.dtype == "time" or not self._is_labeled.any():
+            return ""
+        if key not in self._codes:
+            self._codes[key] = key_codes(self._main, key)
+        codes, values = self._codes[key], numbers(column)
+        has_value = (codes >= 0) & ~np.isnan(values)
+        by_entity = np.full(count_groups(codes), np.nan)
+        by_entity[codes[has_value]] = values[has_value]
+        # A column that is nearly always zero would look constant if all rows counted.
+        changes = (by_entity[codes[has_value]] != values[has_value]).sum()
+        if changes > min(_FEW * has_value.sum(), 0.2 * _informative(values[has_value])):
+            return ""  # it changes from row to row
+        if _informative(by_entity) < _FEWEST_INFORMATIVE:
+            return ""
+        if is_number(column) or is_category:
+            if key not in self._aggregates:
+                self._aggregates[key] = [*self._of_main(key), *self._of_linked_tables(key)]
+            copies = self._copies(column)
+            for aggregates in self._aggregates[key]:
+                if name := aggregates.without(copies).match(
+                    by_entity[:_MOST_ENTITIES], is_quantity=not is_category
+                ):
+                    rows = "later ones" if self._time else "the one to predict"
+                    same = f"the same {' and '.join(key)}"
+                    return f"it seems to be computed from {name} with {same}, including {rows}"
+        return self.end_rows(key).reason(column)
+
+    def end_rows(self, key: tuple[str, ...]) -> EndRows:
+        """The first and the last rows of ``main`` for each value of a key."""
+        if key not in self._end_rows:
+            self._end_rows[key] = EndRows(self._main, self._time, self._outcome, key)
+        return self._end_rows[key]
+
+    def _copies(self, column: Column) -> set[str]:
+        """The aggregates of a column of ``main`` itself, in any coding.
+
+        A value that rarely changes resembles its own mean, but is not computed from it.
+        """
+        main, values = self._main, numbers(column)
+        if main.columns.get(column.name) is not column:
+            return set()
+        return {
+            _aggregate_name(main, name)
+            for name, other in main.columns.items()
+            if other.distinct == column.distinct and name != self._outcome.column.name
+            if other is column or abs(correlation(values, numbers(other))) > 1 - 1e-9
+        }
+
+    def _of_main(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
+        main, codes = self._main, self._codes[key]
+        if is_unique(main, key):
+            return
+        events = _Events(codes, min(count_groups(codes), _MOST_ENTITIES), self._moments)
+        is_later = events.positions >= events.sizes[events.codes] // 2
+        is_later &= events.times >= self._moments[self._is_labeled].min()
+        label = self._outcome.column.name
+        if self._has_later_rows(main, Join(key, key), self._time):
+            names = dict.fromkeys([label, *self._routes.values(main.name)])
+            is_after = events.times > np.median(self._moments[self._is_labeled])
+            yield _aggregates(main, [*names], events, is_later, is_after)
+        else:  # the other columns of all these rows are known at the same time
+            yield _aggregates(main, [label], events, is_later, None)
+
+    def _of_linked_tables(self, key: tuple[str, ...]) -> Iterator[_Aggregates]:
+        entities = min(count_groups(self._codes[key]), _MOST_ENTITIES)
+        for name, joins in self._routes.joins.items():
+            table = self._routes.tables[name]
+            time = time_of_events(table)
+            for join in joins:
+                if join.columns != key or not self._has_later_rows(table, join, time):
+                    continue
+                if is_unique(table, join.other_columns):
+                    continue  # a description of each entity
+                ours = columns_of(self._main, key)
+                _, codes = shared_codes(ours, columns_of(table, join.other_columns))
+                events = _Events(codes, entities, numbers(table.columns[time]))
+                cutoffs = np.full(len(events.rows), np.median(self._moments[self._is_labeled]))
+                if is_unique(self._main, key):
+                    cutoffs = self._moments[self._codes[key] >= 0][events.codes]
+                    # The amount of an invoice is known first, and its payments add up to it.
+                    if (events.times < cutoffs).sum() <= 0.1 * len(cutoffs):
+                        continue
+                is_later = events.times > cutoffs
+                yield _aggregates(table, self._routes.values(name), events, is_later, is_later)
+
+    def _has_later_rows(self, table: Table, join: Join, time: str) -> bool:
+        if not (self._time and time):
+            return False
+        ours, theirs = columns_of(self._main, join.columns), columns_of(table, join.other_columns)
+        later = Past(ours, self._moments, theirs, table.columns[time]).count(1, np.inf)
+        return bool((later[self._is_labeled] > 0).mean() > _FEW)
+
+
+def _aggregates(
+    table: Table, names: Sequence[str], events: _Events, is_later: Mask, is_after: Mask | None
+) -> _Aggregates:
+    """``is_after`` divides the rows for counting, so it must not depend on their number."""
+    rows = f"all rows of {table.name}"
+    means, others = [], []
+    for column in columns_of(table, names[:_MOST_COLUMNS]):
+        name = _aggregate_name(table, column.name)
+        parts = [
+            numbers(Column(name, "bool", pc.equal(column.values, text)))
+            for text in counted_values(column)
+        ]
+        for values in parts if column.dtype == "str" else [numbers(column)]:
+            means.append(events.aggregate(name, "mean", values[events.rows], is_later))
+            if is_after is not None:
+                others.append(events.aggregate(name, "sum", values[events.rows], is_after))
+                others += [
+                    events.aggregate(name, kind, values[events.rows], is_later)
+                    for kind in ("maximum", "minimum", "last")
+                ]
+    if is_after is None:
+        return _Aggregates(events.sizes, None, None, means, others)
+    others.append(
+        events.aggregate(f"the time of the last of {rows}", "last", events.times, is_later)
+    )
+    name, ones = f"the number of {rows}", np.ones(len(events.rows))
+    is_drawn = np.random.default_rng(0).random(len(ones)) < 0.5
+    # An entity is often only listed because it has a first row, so that one is not chance.
+    further = (events.positions > 0).astype(np.float64)
+    counts = events.aggregate(name, "sum", ones, is_after)
+    random_counts = events.aggregate(name, "sum", further, is_drawn)
+    return _Aggregates(events.sizes, counts, random_counts, means, others)
+
+
+def _aggregate_name(table: Table, column: str) -> str:
+    return f"{column} of all rows of {table.name}"
+
+
+def _informative(values: Floats) -> int:
+    """The number of known values other than the most common one."""
+    counts = np.unique(values[~np.isnan(values)], return_counts=True)[1]
+    return int(counts.sum() - counts.max(initial=0))
+
+
+def _without_outliers(values: Floats, totals: Floats) -> Floats:
+    """The values, with NaN for the few that fit the totals worst: an export may lack some rows."""
+    known = np.flatnonzero(~(np.isnan(values) | np.isnan(totals)))
+    count = int(_FEW * min(_informative(values[known]), _informative(totals[known])))
+    if not count:
+        return values
+    design = np.column_stack([values[known], np.ones(len(known))])
+    design[:, 0] = (design[:, 0] - design[:, 0].mean()) / design[:, 0].std()
+    errors = np.abs(totals[known] - design @ np.linalg.lstsq(design, totals[known], rcond=None)[0])
+    trimmed = values.copy()
+    trimmed[known[np.argsort(errors)[-count:]]] = np.nan
+    return trimmed
+
+
+def _equals(values: Floats, aggregate: _Aggregate) -> bool:
+    """Whether values are the aggregate of all rows in some unit, but not of the earlier rows."""
+    if _EQUAL < 1 - correlation(values, aggregate.overall) ** 2 < 0.2:
+        values = _without_outliers(values, aggregate.overall)
+    misfit = 1 - correlation(values, aggregate.overall) ** 2
+    is_known = ~(np.isnan(values) | np.isnan(aggregate.earlier))
+    if misfit > _EQUAL or is_known.sum() < _FEWEST_ENTITIES:
+        return False
+    earlier = aggregate.earlier[is_known]
+    if not np.ptp(earlier):
+        return not earlier.any()
+    return bool(
+        _residuals(earlier, [values[is_known]]).var() > (20 * misfit + 1e-4) * earlier.var()
+    )
+
+
+def _includes(values: Floats, aggregate: _Aggregate, *controls: Floats) -> bool:
+    """Whether knowing the values makes the two parts of an aggregate offset each other."""
+    knowing, freedom = _partial_correlation(aggregate, [values, *controls])
+    if knowing > -0.1:
+        return False
+    # With one winner in each race, the parts offset each other anyway.
+    baseline = min(0.0, _partial_correlation(aggregate, controls, ~np.isnan(values))[0])
+    before, after = np.arctanh(np.clip([baseline, knowing], -0.99, 0.99))
+    return bool((before - after) * np.sqrt(freedom) > _STANDARD_ERRORS)
+
+
+def _partial_correlation(
+    aggregate: _Aggregate, controls: Sequence[Floats], among: Mask | bool = True
+) -> tuple[float, int]:
+    """The rank correlation of both parts beyond what the controls explain, and its freedom."""
+    is_known = ~np.isnan([aggregate.earlier, aggregate.later, *controls]).any(axis=0) & among
+    freedom = int(is_known.sum()) - _PIECES * len(controls) - 3
+    if freedom < _FEWEST_ENTITIES:
+        return 0.0, 0
+    parts = np.column_stack([aggregate.earlier, aggregate.later])[is_known]
+    residuals = _residuals(parts, [each[is_known] for each in controls])
+    if (residuals.var(axis=0) <= 1e-4 * parts.var(axis=0)).any() or not parts.std(axis=0).all():
+        return 0.0, 0
+    return correlation(*map(_ranks, (residuals / parts.std(axis=0)).T)), freedom
+
+
+def _residuals(targets: Floats, controls: Sequence[Floats]) -> Floats:
+    """What a piecewise linear function of each control leaves unexplained."""
+    basis = [np.ones(len(targets))]
+    for values in controls:
+        knots = np.unique(values)
+        if len(knots) > _PIECES + 1:
+            knots = np.unique(np.quantile(values, np.linspace(0, 1, _PIECES + 1)))
+        basis += [np.interp(values, knots, peak) for peak in np.eye(len(knots))[1:]]
+    design = np.column_stack(basis)
+    return np.asarray(targets - design @ np.linalg.lstsq(design, targets, rcond=None)[0])
+
+
+def _ranks(values: Floats) -> Floats:
+    _, codes, counts = np.unique(values.round(8), return_inverse=True, return_counts=True)
+    return np.asarray((np.cumsum(counts) - counts / 2)[codes])

@@ -1,0 +1,593 @@
+"""Finds the columns that connect tables, from their names and their values."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
+from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
+from tondo.app.starter.service.draft.key_names import (
+    has_role,
+    may_be_a_count,
+    may_say_id,
+    names_a_row_number,
+    names_an_entity,
+    stem,
+    table_stems,
+)
+from tondo.app.starter.service.draft.measures import (
+    count_groups,
+    is_unique,
+    key_codes,
+    matching_rows,
+    take,
+)
+from tondo.app.starter.service.draft.other_rows import has_other_rows
+from tondo.app.starter.service.draft.steps import Cast
+from tondo.app.starter.service.draft.tables import Column, Table
+
+_SOME, _MOST, _NEARLY_ALL = 0.05, 0.5, 0.9
+"""Shares of one column's values that another column has."""
+_ENOUGH_VALUES = 10
+"""Fewer equal values than this may be a coincidence."""
+_MANY_VALUES = 20
+_SPARSE = 4
+"""Integers that are usually this far apart are not matched by chance."""
+_VALUES_TRIED, _MOST_SHARED = 200, 6
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """Two columns of different tables that have the same keys; ``source`` refers to ``target``.
+
+    A possible link ``is_likely`` if it deserves a mention even when both tables are used anyway.
+    """
+
+    source: ColumnName
+    target: ColumnName
+    is_likely: bool = field(default=False, compare=False)
+
+    def __str__(self) -> str:
+        return f"{'.'.join(self.source)}={'.'.join(self.target)}"
+
+    @property
+    def tables(self) -> frozenset[str]:
+        """The names of both tables."""
+        return frozenset((self.source[0], self.target[0]))
+
+
+@dataclass(slots=True)
+class Links:
+    """How tables are connected.
+
+    ``possible`` links have too little evidence. ``mismatched`` has links whose names fit but whose
+    values do not, with the reasons. ``named`` links are the user's. ``apart`` are the tables that
+    have other rows of the table to learn from, and are never linked. ``parallel`` links may exist
+    beside that of another column to the same key, which they map to. The user has ``denied`` some
+    possible links, and ``unlinked`` some columns. ``tenants`` maps a key to the column of its table
+    within which it is unique.
+    """
+
+    certain: list[Link] = field(default_factory=list)
+    possible: list[Link] = field(default_factory=list)
+    mismatched: dict[Link, str] = field(default_factory=dict)
+    named: list[Link] = field(default_factory=list)
+    apart: set[str] = field(default_factory=set)
+    parallel: dict[Link, str] = field(default_factory=dict)
+    denied: list[Link] = field(default_factory=list)
+    unlinked: frozenset[ColumnName] = frozenset()
+    tenants: dict[ColumnName, str] = field(default_factory=dict)
+
+    def whole_key(self, table: str, name: str) -> tuple[str, ...]:
+        """A key's column, after that of its tenant if it has one."""
+        return (self.tenants[table, name], name) if (table, name) in self.tenants else (name,)
+
+    def same_keys(self, column: ColumnName) -> tuple[ColumnName, ...]:
+        """The column and all that a chain of links connects with it, sorted."""
+        ends, reached = [pair for link in self.certain for pair in _both_ways(link)], {column}
+        while more := {b for a, b in ends if a in reached} - reached:
+            reached |= more
+        return tuple(sorted(reached))
+
+    def named_between(self, table: str, other: str) -> list[tuple[str, str]]:
+        """Like ``between``, for the links that the user named."""
+        return Links(self.named).between(table, other)
+
+    def columns(self) -> set[ColumnName]:
+        """All columns that are linked."""
+        return {end for link in self.certain for end in (link.source, link.target)}
+
+    def between(self, table: str, other: str) -> list[tuple[str, str]]:
+        """The pairs of a column of ``table`` and a column of ``other`` that are linked."""
+        ends = [pair for link in self.certain for pair in _both_ways(link)]
+        return list(dict.fromkeys((a[1], b[1]) for a, b in ends if (a[0], b[0]) == (table, other)))
+
+    def reachable(self, table: str) -> set[str]:
+        """The tables that a chain of links connects with this one, and the table itself."""
+        reached = {table}
+        while more := {n for k in self.certain if k.tables & reached for n in k.tables} - reached:
+            reached |= more
+        return reached
+
+
+def _both_ways(link: Link) -> list[tuple[ColumnName, ColumnName]]:
+    return [(link.source, link.target), (link.target, link.source)]
+
+
+@dataclass(frozen=True, eq=False)
+class _Key:
+    """A column that may be a key."""
+
+    table: Table
+    column: Column
+
+    @property
+    def name(self) -> ColumnName:
+        return self.table.name, self.column.name
+
+    @cached_property
+    def stems(self) -> frozenset[str]:
+        """The entity names in the column's name, or in the table's name for a bare ``id``."""
+        entity = stem(self.column.name)
+        return frozenset({entity}) if entity else table_stems(self.table.name)
+
+    @cached_property
+    def is_unique(self) -> bool:
+        return self.column.distinct == self.column.known
+
+    @cached_property
+    def is_primary(self) -> bool:
+        """Whether it names what its table is about; versions of a row may repeat it."""
+        if self.stems & table_stems(self.table.name):
+            return True
+        return is_row_id(self.column) and (
+            self.column.dtype == "str" or self.is_named or self.leads
+        )
+
+    @cached_property
+    def is_row_number(self) -> bool:
+        is_counter = self.column.dtype == "int" and self.is_unique
+        is_own = bool(self.stems & table_stems(self.table.name))
+        return is_counter and names_a_row_number(self.column.name) and not is_own
+
+    @cached_property
+    def is_serial(self) -> bool:
+        """Whether it numbers the rows from so high a start that no count would match it."""
+        if self.column.dtype != "int" or not is_row_id(self.column):
+            return False
+        return bool(pc.min(self.values).as_py() > len(self.values) >= _MANY_VALUES)
+
+    @property
+    def leads(self) -> bool:
+        return self.column.name == next(iter(self.table.columns))
+
+    @cached_property
+    def is_named(self) -> bool:
+        return is_named_id(self.column)
+
+    @cached_property
+    def values(self) -> pa.Array:
+        return self.column.values.unique().drop_null()
+
+    @cached_property
+    def texts(self) -> frozenset[str]:
+        return frozenset(self.values.cast(pa.string()).to_pylist())
+
+    @cached_property
+    def some_texts(self) -> list[str]:
+        step = max(1, len(self.values) // _VALUES_TRIED)
+        return list(self.values[::step].cast(pa.string()).to_pylist())
+
+    @cached_property
+    def is_distinctive(self) -> bool:
+        """Whether another column would not have these values by chance."""
+        if len(self.values) < _ENOUGH_VALUES:
+            return False
+        if self.column.dtype == "str":
+            short = [text.isdecimal() and len(text) < 5 for text in self.some_texts]
+            return sum(short) < _MOST * len(short)
+        return bool(np.median(np.diff(np.sort(np.asarray(self.values)))) >= _SPARSE)
+
+    def share_in(self, other: _Key) -> float:
+        """About which share of its distinct values the other column has."""
+        return sum(text in other.texts for text in self.some_texts) / len(self.some_texts)
+
+    def spans(self, other: _Key) -> bool:
+        """Whether its many numbers all are the other's, from about the first to about the last.
+
+        A foreign key that is mostly empty has few of the keys, but from their whole range.
+        """
+        if {self.column.dtype, other.column.dtype} != {"int"} or len(self.values) < _MANY_VALUES:
+            return False
+        ours, theirs = (np.ptp(np.asarray(key.values, np.float64)) for key in (self, other))
+        return bool(ours >= _NEARLY_ALL * theirs) and self.share_in(other) == 1
+
+    def overlap(self, other: _Key) -> float:
+        """The share of the values of the column with fewer of them that both have."""
+        few, many = sorted((self, other), key=lambda key: len(key.values))
+        return few.share_in(many)
+
+
+def find_links(tables: Sequence[Table], predicted: ColumnName, guidance: Guidance) -> Links:
+    """The links that the user named, and those that the data proves or suggests.
+
+    Asks about a possible link if it would connect a table that is otherwise unused. Raises
+    BadInput if the columns of a named link have no values in common.
+    """
+    links = Links(unlinked=guidance.unlinked)
+    if len(tables) < 2:
+        return links
+    columns = [_Key(table, as_key(column)) for table in tables for column in table.columns.values()]
+    keys = {key.name: key for key in columns if key.column.is_key}
+    for source, target in guidance.links:
+        if not keys[source].texts & keys[target].texts:
+            raise BadInput(
+                _mismatch(keys[source], keys[target]),
+                "Name columns that have the same keys with --link, or correct the files.",
+            )
+        links.certain.append(Link(source, target))
+    links.named = [*links.certain]
+    main = next(table for table in tables if table.name == predicted[0])
+    wanted = {main.name, *(name for link in links.named for name in link.tables)}
+    links.apart = {
+        t.name for t in tables if t.name not in wanted and has_other_rows(t, main, predicted[1])
+    }
+    decided = {predicted, *guidance.unlinked}
+    candidates = [
+        key
+        for key in keys.values()
+        if key.name not in decided and key.column.distinct > 1 and key.table.name not in links.apart
+    ]
+    named = {source for source, _ in guidance.links}
+    _link_by_names([key for key in candidates if key.name not in named], links)
+    _link_by_values(candidates, links, predicted)
+    false = [k for k in links.certain if k not in links.named and _is_contradicted(k, links, keys)]
+    links.certain = [link for link in links.certain if link not in false]
+    for other in tables:
+        if other.name not in links.reachable(main.name):
+            _link_by_shared_key(main, other, candidates, links)
+    for link in links.possible:
+        reached = links.reachable(predicted[0])
+        is_open = link.is_likely and link.source not in links.columns()
+        is_useful = len(link.tables & reached) == 1 or is_open
+        if is_useful and (answer := guidance.decides(_question(link))) is not None:
+            (links.certain if answer else links.denied).append(link)
+    for link, other_column in _parallel_links(candidates, links).items():
+        was_asked = link in links.possible and links.possible[links.possible.index(link)].is_likely
+        if not was_asked and guidance.confirms(_question(link)):
+            links.certain.append(link)
+        else:
+            links.parallel[link] = other_column
+    links.possible = [link for link in links.possible if link not in links.certain]
+    links.certain += _siblings(links.certain, keys)
+    for table, other in itertools.permutations(tables, 2):
+        if other is not main:
+            _complete_key(table, other, candidates, links)
+    return links
+
+
+def _question(link: Link) -> str:
+    return f"Does {'.'.join(link.source)} refer to {'.'.join(link.target)}?"
+
+
+def _parallel_links(keys: Sequence[_Key], links: Links) -> dict[Link, str]:
+    """Columns with the keys that a linked column of their table has, as origin has those of dest.
+
+    With only a few different values, such a column is not linked on its own evidence.
+    """
+    by_name = {key.name: key for key in keys}
+    parallel = {}
+    for link in links.certain:
+        target = by_name.get(link.target)
+        if target is None or not (target.is_unique and target.is_distinctive):
+            continue
+        linked = {ours for ours, _ in links.between(link.source[0], link.target[0])}
+        for key in keys:
+            is_free = key.table.name == link.source[0] and key.column.name not in linked
+            if is_free and key.share_in(target) >= _NEARLY_ALL:
+                parallel[Link(key.name, target.name)] = link.source[1]
+    return parallel
+
+
+def _link_by_shared_key(main: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:
+    """Links columns of the same name that identify the other table's rows, but not one by one.
+
+    A price list has a row for each outlet and line, and the weather one for each origin and time.
+    """
+    by_name = {key.name: key for key in keys}
+    pairs = [
+        (source, target)
+        for name in other.columns
+        if (source := by_name.get((main.name, name)))
+        and (target := by_name.get((other.name, name)))
+        if source.column.dtype == target.column.dtype and not target.is_unique
+        if source.share_in(target) >= _NEARLY_ALL
+    ][:_MOST_SHARED]
+    time = event_time(other, known=_SOME)
+    if time and is_unique(other, [time]):
+        return  # any columns would identify its rows
+    for key in itertools.chain(*(itertools.combinations(pairs, size) for size in (1, 2, 3))):
+        ours, theirs = ([pair[side].column for pair in key] for side in (0, 1))
+        names = [column.name for column in theirs]
+        if other.rows < _MANY_VALUES or not is_unique(other, [*names, time] if time else names):
+            continue
+        if (matching_rows(ours, theirs) >= 0).mean() < _NEARLY_ALL:
+            continue
+        shared = [Link(source.name, target.name, is_likely=True) for source, target in key]
+        if len(key) > 1 or theirs[0].dtype == "str":
+            links.certain += shared
+        else:  # one column of small numbers may have another meaning there
+            links.possible[:0] = shared
+        return
+
+
+def _complete_key(table: Table, other: Table, keys: Sequence[_Key], links: Links) -> None:
+    """Links a column of both tables that, with those already linked, identifies the other's rows.
+
+    A customer number may only be unique within a company, whose column is not named like a key.
+    """
+    pairs = links.between(table.name, other.name)
+    if not pairs or event_time(other, known=_SOME):
+        return
+    ours, theirs = ([pair[side] for pair in pairs] for side in (0, 1))
+    if other.rows - count_groups(key_codes(other, theirs)) < _ENOUGH_VALUES:
+        return
+    if count_groups(key_codes(table, ours)) == table.rows:  # the other has the parts of each row
+        return
+    by_name = {key.name: key for key in keys}
+
+    def matches(*more: str) -> float:
+        here = [as_key(table.columns[name]) for name in (*ours, *more)]
+        there = [as_key(other.columns[name]) for name in (*theirs, *more)]
+        if any(a.dtype != b.dtype for a, b in zip(here, there, strict=True)):
+            return 0.0
+        return float((matching_rows(here, there) >= 0).mean())
+
+    for name in (name for name in other.columns if name not in (*ours, *theirs)):
+        source, target = by_name.get((table.name, name)), by_name.get((other.name, name))
+        if source is None or target is None or target.column.distinct > _MOST * other.rows:
+            continue
+        if count_groups(key_codes(other, [*theirs, name])) < other.rows:
+            continue
+        link = Link(source.name, target.name, is_likely=True)
+        if matches(name) > max(_MOST, _NEARLY_ALL * matches()):
+            links.certain.append(link)
+            links.possible = [each for each in links.possible if each != link]
+            return
+        if source.overlap(target) >= _MOST and link not in links.possible:
+            links.possible.append(link)
+
+
+def _link_by_names(keys: Sequence[_Key], links: Links) -> None:
+    by_stem: dict[str, list[_Key]] = {}
+    for key in keys:
+        for each in sorted(key.stems):
+            by_stem.setdefault(each, []).append(key)
+    pairs = [pair for alike in by_stem.values() for pair in itertools.combinations(alike, 2)]
+    bare = [key for key in keys if not stem(key.column.name)]
+    namesakes = [
+        (a, b)
+        for a, b in itertools.permutations(bare, 2)
+        if a.column.name == b.column.name and b.is_unique
+        if a.column.distinct < _NEARLY_ALL * a.column.known
+    ]
+    for a, b in dict.fromkeys(pairs):
+        source, target = sorted((a, b), key=lambda key: (key.is_primary, key.is_unique))
+        if a.table is b.table or (a.is_row_number and b.is_row_number):
+            continue
+        is_named = a.is_named or b.is_named or may_be_a_count(a.column.name)
+        if is_named or target.stems & table_stems(target.table.name):
+            _add_if_matching(source, target, links)
+        else:
+            namesakes.append((source, target))
+    referring = {link.source for link in links.certain}
+    for target in (key for key in keys if key.is_primary):
+        stems = table_stems(target.table.name)
+        if not (target.stems & stems or target.is_unique):
+            continue
+        for source in keys:
+            if source.table is not target.table and source.name not in referring:
+                _link_by_table_name(source, target, stems, links)
+    connected = {link.tables for link in links.certain}
+    for source, target in namesakes:  # such as country, or size in two unrelated meanings
+        if source in bare and any(each.target == source.name for each in links.certain):
+            continue  # product_id refers to it, so products.id is not the id of another table
+        link = Link(source.name, target.name)
+        is_many = target.column.dtype == "str" and target.column.distinct >= _MANY_VALUES
+        is_key = target.is_unique and (target.is_primary or target.leads or is_many)
+        is_key = is_key or target.is_serial
+        is_first = link.tables not in connected or target.column.dtype == "str"
+        if (is_key or is_many) and is_first and source.overlap(target) >= _MOST:
+            links.certain.append(link)
+        elif target.is_unique and source.overlap(target) >= _MOST:
+            links.possible.append(link)
+
+
+def _link_by_table_name(source: _Key, target: _Key, stems: frozenset[str], links: Links) -> None:
+    """Links ``country`` with ``countries.name``, ``home_team_id`` and ``cust_id`` with ids."""
+    name = source.column.name
+    if source.stems & target.stems or source.stems & table_stems(source.table.name):
+        return
+    is_exact = bool(source.stems & stems)
+    is_short = len(stem(name)) > 2 and any(each.startswith(stem(name)) for each in stems)
+    if not (
+        is_exact
+        or (is_short and source.is_named)
+        or any(has_role(name, each) for each in stems | target.stems)
+    ):
+        return
+    if source.overlap(target) < _MOST:
+        return
+    link = Link(source.name, target.name)
+    is_last_word = any(stem(name).rstrip("0123456789").endswith(s) for s in stems | target.stems)
+    if is_exact or may_say_id(name) or source.column.dtype == "str":
+        links.certain.append(link)
+    elif is_last_word and source.share_in(target) >= _NEARLY_ALL:  # home_team, not team_size
+        is_covered = target.share_in(source) >= _NEARLY_ALL
+        (links.certain if is_covered else links.possible).append(link)
+
+
+def _add_if_matching(source: _Key, target: _Key, links: Links) -> None:
+    link = Link(source.name, target.name)
+    if source.overlap(target) >= _SOME:
+        links.certain.append(link)
+    else:
+        links.mismatched[link] = _mismatch(source, target)
+
+
+def _mismatch(source: _Key, target: _Key) -> str:
+    amount = "almost no" if source.texts & target.texts else "no"
+    for difference, padding in (("case or spaces", ""), ("leading zeros", "0")):
+        ours, theirs = (
+            {text.strip().casefold().lstrip(padding) for text in key.texts}
+            for key in (source, target)
+        )
+        if len(ours & theirs) > 2 * len(source.texts & target.texts):
+            names = f"{'.'.join(source.name)} and {'.'.join(target.name)}"
+            return f"{names} have {amount} values in common, as they differ in {difference}"
+    return (
+        f"{'.'.join(source.name)} and {'.'.join(target.name)} have {amount} values in common "
+        f"(for example {source.values[0].as_py()!r} and {target.values[0].as_py()!r})"
+    )
+
+
+def _link_by_values(keys: Sequence[_Key], links: Links, predicted: ColumnName) -> None:
+    """Links columns whose names say nothing, such as ``buyer`` and ``people.id``."""
+    referring = {link.source for link in links.certain}
+    targets = [key for key in keys if key.is_primary and key.name not in referring]
+    taken, connected = links.columns(), {link.tables for link in links.certain}
+    possible: list[tuple[float, Link]] = []
+    for source, target in itertools.product(keys, targets):
+        if source.table is target.table or source.name in referring:
+            continue
+        link, is_text = Link(source.name, target.name), source.column.dtype == "str"
+        if source.name in taken and not source.is_unique:
+            continue
+        if Link(target.name, source.name) in links.certain:
+            continue
+        share = source.share_in(target)
+        if share < (_MOST if is_text else _NEARLY_ALL):
+            continue
+        if target.is_distinctive and source.is_distinctive:
+            links.certain.append(link)
+        elif source.is_primary and source.is_unique:
+            # Row numbers of any two tables overlap, so only those of the same name may be meant.
+            if source.column.name != target.column.name or link.tables in connected:
+                continue
+            is_same = len(source.values) == len(target.values) >= _MANY_VALUES and share == 1
+            if is_same and not source.is_row_number and _is_one_table(source, target, predicted):
+                links.certain.append(link)  # one table in two files
+            else:
+                possible.append((share - 1, link))
+        elif (source.column.values.null_count or target.is_serial) and source.spans(target):
+            rank = source.is_named + target.share_in(source)
+            possible.append((rank, replace(link, is_likely=True)))
+        elif is_text or source.is_named or target.share_in(source) >= _MOST:
+            covered = target.share_in(source)
+            is_likely = covered >= _NEARLY_ALL and len(source.values) >= _MANY_VALUES
+            possible.append((source.is_named + covered, replace(link, is_likely=is_likely)))
+    links.possible += [link for _, link in sorted(possible, key=lambda pair: -pair[0])]
+
+
+def _is_one_table(a: _Key, b: _Key, predicted: ColumnName) -> bool:
+    """Whether more than their length shows that two tables with the same ids have the same rows."""
+    if stem(a.column.name) or a.column.dtype != "int" or b.column.dtype != "int":
+        return True
+    ends = pc.min_max(a.values).as_py()
+    if ends["min"] > 1 or ends["max"] - ends["min"] >= len(a.values):  # not just 1 to n
+        return True
+    for key in (a, b):  # a file of labels must belong to some other table
+        if key.table.name == predicted[0] and len(key.table.columns) == 2:
+            return True
+    rows = matching_rows([a.column], [b.column])
+    for name in (set(a.table.columns) & set(b.table.columns)) - {a.column.name}:
+        ours, theirs = a.table.columns[name], take(b.table.columns[name], rows)
+        if ours.distinct >= _ENOUGH_VALUES and not is_row_id(ours) and ours.values == theirs.values:
+            return True
+    return False
+
+
+def _is_contradicted(link: Link, links: Links, keys: dict[ColumnName, _Key]) -> bool:
+    """Whether a link between two counters pairs rows that differ in a more credible key."""
+    ours, theirs = keys[link.source], keys[link.target]
+    if not all(key.is_unique and key.column.dtype == "int" for key in (ours, theirs)):
+        return False
+    if ours.is_distinctive and not ours.is_row_number:
+        return False
+    rows = matching_rows([ours.column], [theirs.column])
+    for here, there in links.between(ours.table.name, theirs.table.name):
+        a, b = keys[ours.table.name, here], keys[theirs.table.name, there]
+        if (
+            a is ours
+            or b is theirs
+            or _credibility(a, b, links) <= _credibility(ours, theirs, links)
+        ):
+            continue
+        if a.is_unique or b.is_unique or a.column.distinct >= _MANY_VALUES:
+            texts = [each.values.cast(pa.string()) for each in (a.column, take(b.column, rows))]
+            agreement = pc.mean(pc.equal(*texts).cast(pa.int8())).as_py()
+            if agreement is not None and agreement < _MOST:
+                return True
+    return False
+
+
+def _credibility(a: _Key, b: _Key, links: Links) -> tuple[bool, ...]:
+    """Orders the links between two tables by how unlikely they are to be a coincidence."""
+    stems = table_stems(a.table.name) | table_stems(b.table.name)
+    return (
+        (a.column.name, b.column.name) in links.named_between(a.table.name, b.table.name)
+        and (a.is_unique or b.is_unique),
+        any(stem(key.column.name) in stems for key in (a, b)),
+        any(names_an_entity(key.column.name) for key in (a, b)),
+        not a.is_row_number,
+        a.is_distinctive or a.is_serial,
+        not (a.is_unique and b.is_unique),
+    )
+
+
+def _siblings(links: Sequence[Link], keys: dict[ColumnName, _Key]) -> Iterator[Link]:
+    """Links between columns that refer to the same key, whatever they are called."""
+    known = {pair for link in links for pair in _both_ways(link)}
+    for a, b in itertools.combinations(list(links), 2):
+        is_new = a.source[0] != b.source[0] and (a.source, b.source) not in known
+        if a.target == b.target and is_new and keys[a.source].overlap(keys[b.source]):
+            known |= {(a.source, b.source), (b.source, a.source)}
+            yield Link(a.source, b.source)
+
+
+def with_key_types(
+    tables: Sequence[Table], links: Links, key: Sequence[ColumnName], predicted: ColumnName
+) -> tuple[list[Table], dict[str, str]]:
+    """The tables with keys written as 3.0 as integers, and with one type at both ends of a link.
+
+    Also returns what was changed in those tables whose files would not load as they are.
+    """
+    keys = {*links.columns(), *key}
+    columns = {
+        (table.name, name): as_key(column)
+        for table in tables
+        for name, column in table.columns.items()
+        if (table.name, name) in keys or (may_say_id(name) and (table.name, name) != predicted)
+    }
+    changes: dict[str, str] = {}
+    ends = [pair for link in links.certain for pair in _both_ways(link)]
+    while mixed := [a for a, b in ends if (columns[a].dtype, columns[b].dtype) == ("int", "str")]:
+        name = mixed[0]
+        text = columns[name].values.cast(pa.string())
+        columns[name] = replace(columns[name], dtype="str", values=text)
+        changes[name[0]] = f"has {name[1]} as text, like the column that it is linked with"
+    typed = []
+    for table in tables:
+        new = {n: columns.get((table.name, n), c) for n, c in table.columns.items()}
+        casts = [Cast(n, c.dtype) for n, c in new.items() if c.dtype != table.columns[n].dtype]
+        typed.append(replace(table, columns=new, steps=(*table.steps, *casts)))
+    return typed, changes

@@ -1,0 +1,253 @@
+"""Finds groups of rows that a model could memorize, from their values alone.
+
+A small model is scored twice on the same rows: with the planned split, and with whole groups held
+out. If it does much better with the planned split, that split rewards recognizing the groups.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tondo.app.starter.service.draft.ids import is_category
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    Mask,
+    count_groups,
+    group_agreement,
+    group_codes,
+    numbers,
+    take,
+)
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.splitting import has_one_outcome, is_arbitrary
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.trial_model import fit
+from tondo.training.package.arrays import Floats
+
+_SEARCHED_ROWS, _FITTED_ROWS, _FEWEST_ROWS = 50_000, 3_000, 100
+_MOST_INPUTS, _MOST_CLASSES = 40, 3
+_MOST_CANDIDATES, _MOST_KEY_COLUMNS = 3, 5
+_FEWEST_GROUPS, _BLOCKS, _FOLDS = 20, 30, 3
+_CATEGORY_ROWS, _SUBJECT_ROWS = 5, 30
+"""The fewest rows of an average category, and the most of an average subject."""
+_ALIKE, _KNOWN, _LARGEST_GROUP = 0.1, 0.98, 0.2
+_NEWEST = 0.3
+"""The share of rows that validate and test a model when rows are split by time."""
+_GAP, _ERROR_RATIO, _STANDARD_ERRORS = 0.05, 1.15, 2.5
+
+
+@dataclass(frozen=True, slots=True)
+class Memorized:
+    """Groups of rows that inflate a score: those with the same ``key``, or else adjacent rows.
+
+    The scores are shares of the outcome's variance that a small model explains. ``is_subject`` says
+    that the groups are clearly not categories that later requests would have again.
+    """
+
+    key: tuple[str, ...]
+    planned_score: float
+    held_out_score: float
+    is_subject: bool
+
+
+def find_memorized(
+    table: Table,
+    outcome: Outcome,
+    inputs: Sequence[str],
+    candidates: Sequence[str],
+    *,
+    by: Sequence[str],
+    time: str,
+) -> Memorized | None:
+    """The groups that most inflate the score of a random split ``by`` columns, or else by time.
+
+    Groups are made of the ``candidates`` columns. Clear subjects come first.
+    """
+    rows = np.flatnonzero(~np.isnan(numbers(outcome.column)))
+    if not by:
+        moments = numbers(table.columns[time])[rows]
+        rows = rows[np.argsort(moments)[: np.count_nonzero(~np.isnan(moments))]]
+    if len(rows) < _FEWEST_ROWS or not inputs:
+        return None
+    # Consecutive rows keep their groups, and a time split needs those on both sides of its start.
+    start = 0 if by else max(0, int((1 - _NEWEST) * (len(rows) - _SEARCHED_ROWS)))
+    rows = rows[start : start + _SEARCHED_ROWS]
+    columns = {name: take(table.columns[name], rows) for name in {*inputs, *candidates, *by}}
+    outcome = replace(outcome, column=take(outcome.column, rows))
+    targets = outcome.numbers()
+    targets = targets[:, np.argsort(-targets.mean(axis=0))[:_MOST_CLASSES]]
+    positions = np.arange(len(rows))
+    trial = _Trial(
+        [columns[name] for name in inputs[:_MOST_INPUTS]],
+        targets,
+        _codes([columns[name] for name in by]) if by else positions,
+        None if by else positions >= (1 - _NEWEST) * len(rows),
+    )
+    usable = [
+        column
+        for column in (columns[name] for name in candidates)
+        if "<" not in column.dtype and column.distinct > 1 and column.known >= _KNOWN * len(rows)
+    ]
+    results = []
+    for key in _keys(usable, targets):
+        codes = _codes(key)
+        is_shared = has_one_outcome(group_agreement(codes, targets), outcome)
+        # Later rows of a known subject are what a time split means to test.
+        if (by or is_shared) and (scores := trial.scores(codes)):
+            is_subject = _is_subject(key, usable, targets, is_shared=is_shared)
+            results.append(Memorized(tuple(each.name for each in key), *scores, is_subject))
+    if by and not results and group_agreement(positions // 2, targets) > _ALIKE:
+        length = min(len(rows), _FITTED_ROWS) // _BLOCKS
+        if scores := trial.scores(positions // length):
+            return Memorized((), *scores, is_subject=False)
+    return max(
+        results,
+        key=lambda each: (each.is_subject, each.planned_score - each.held_out_score),
+        default=None,
+    )
+
+
+def _codes(key: Sequence[Column]) -> Ints:
+    """Group numbers, where a row with an empty key is a group by itself."""
+    codes = group_codes([column.values for column in key])
+    return np.where(codes < 0, count_groups(codes) + np.cumsum(codes < 0) - 1, codes)
+
+
+def _likeness(codes: Ints, targets: Floats) -> float:
+    """A lower bound of how alike the outcomes in a group are; -1 if few rows repeat a key."""
+    repeats = len(codes) - count_groups(codes)
+    if repeats < max(_FEWEST_GROUPS, 0.05 * len(codes)):
+        return -1.0
+    agreement = group_agreement(codes, targets)
+    return float(agreement - 4 * (1 - agreement) / np.sqrt(repeats))
+
+
+def _keys(columns: Sequence[Column], targets: Floats) -> list[list[Column]]:
+    """The few sets of columns whose groups are most worth a trial."""
+    likeness = {column.name: _likeness(_codes([column]), targets) for column in columns}
+    ranked = [column for column in columns if likeness[column.name] > -1]
+    ranked = sorted(ranked, key=lambda column: -likeness[column.name])[:_MOST_INPUTS]
+    # A measurement such as the day of a study may explain more than the subject does.
+    singles = [
+        [column]
+        for column in ranked
+        if likeness[column.name] > _ALIKE / 2 or _is_repeated([column], columns)
+        if _may_group([column], columns)
+    ]
+    singles.sort(key=lambda key: not is_arbitrary(key[0], targets[:, 0]))
+    combined = [key for key in _combined(ranked, targets) if _may_group(key, columns)]
+    return [*singles[:_MOST_CANDIDATES], *combined]
+
+
+def _combined(ranked: Sequence[Column], targets: Floats) -> Iterator[list[Column]]:
+    """Columns that only identify a subject together, such as age, height and town."""
+    key = list(ranked[:1])
+    best = _likeness(_codes(key), targets) if key else 1.0
+    while best < _KNOWN and len(key) < min(len(ranked), _MOST_KEY_COLUMNS):
+        others = [each for each in ranked if all(each is not member for member in key)]
+        gains = [_likeness(_codes([*key, each]), targets) - best for each in others]
+        if max(gains) < 0.02:
+            break
+        key.append(others[int(np.argmax(gains))])
+        best += max(gains)
+    if len(key) > 1 and best > _ALIKE:
+        yield key
+
+
+def _may_group(key: Sequence[Column], columns: Sequence[Column]) -> bool:
+    """Whether groups are many and small or in blocks, unlike those of an ordinary category."""
+    codes = _codes(key)
+    sizes = np.bincount(codes)
+    if len(sizes) < _FEWEST_GROUPS or sizes.max() > _LARGEST_GROUP * len(codes):
+        return False
+    if _is_repeated(key, columns):
+        return True
+    is_ordinary = len(key) == 1 and key[0].dtype == "str" and is_category(key[0])
+    return bool(sizes.mean() <= _SUBJECT_ROWS and not is_ordinary)
+
+
+def _is_in_blocks(codes: Ints) -> bool:
+    """Whether most groups are one run of adjacent rows."""
+    splits = np.count_nonzero(np.diff(codes)) + 1 - count_groups(codes)
+    return bool(splits < 0.3 * np.count_nonzero(np.bincount(codes) > 1))
+
+
+def _is_repeated(key: Sequence[Column], columns: Sequence[Column]) -> bool:
+    """Whether groups look like repeated measurements: in blocks, or one for each visit or day."""
+    codes = _codes(key)
+    return _is_in_blocks(codes) or any(
+        count_groups(_codes([*key, column])) >= _KNOWN * len(codes)
+        for column in columns
+        if column.distinct * count_groups(codes) <= 1.5 * len(codes)
+    )
+
+
+def _is_subject(
+    key: Sequence[Column], columns: Sequence[Column], targets: Floats, *, is_shared: bool
+) -> bool:
+    codes = _codes(key)
+    if len(codes) > _SUBJECT_ROWS * count_groups(codes):
+        return False
+    if len(key) > 1:  # combinations of categories repeat by chance, and may decide the outcome
+        is_rare = np.prod([float(column.distinct) for column in key]) > 5 * count_groups(codes)
+        return bool(is_rare and (is_shared or _is_in_blocks(codes)))
+    if is_shared or len(codes) < _CATEGORY_ROWS * count_groups(codes):
+        return True
+    # A text may as well be a category, such as a country, by which the file is sorted.
+    is_code = key[0].dtype != "str" and is_arbitrary(key[0], targets[:, 0])
+    return is_code and _is_repeated(key, columns)
+
+
+@dataclass(frozen=True, slots=True)
+class _Trial:
+    """Rows to fit. ``planned`` has the groups of the planned split, ``is_newest`` its test rows."""
+
+    inputs: Sequence[Column]
+    targets: Floats
+    planned: Ints
+    is_newest: Mask | None
+
+    def scores(self, groups: Ints) -> tuple[float, float] | None:
+        """The scores as planned and with the groups held out; None unless they clearly differ."""
+        random = np.random.default_rng(0)
+        groups = random.permutation(count_groups(groups))[groups]
+        enough = max(_BLOCKS, count_groups(groups) * _FITTED_ROWS // len(groups))
+        rows = np.flatnonzero(groups < enough)
+        rows = np.sort(random.permutation(rows)[: 2 * _FITTED_ROWS])
+        is_tested = np.ones(len(rows), bool) if self.is_newest is None else self.is_newest[rows]
+        is_fitted = is_tested if self.is_newest is None else ~is_tested
+        groups, targets = groups[rows], self.targets[rows]
+        straddling = np.isin(groups[is_tested], groups[is_fitted]).sum()
+        variance = targets[is_tested].var(axis=0).sum() if straddling >= _FEWEST_GROUPS else 0
+        if not variance or len(np.unique(groups[is_fitted] % _FOLDS)) < _FOLDS:
+            return None
+        features = np.column_stack([numbers(take(column, rows)) for column in self.inputs])
+        targets = (targets - targets.mean(axis=0)) / np.sqrt(variance)
+        planned_folds = random.integers(_FOLDS, size=count_groups(self.planned))[self.planned[rows]]
+        planned = _errors(features, targets, planned_folds, is_fitted)[is_tested]
+        if planned.mean() > 1 - _GAP:
+            return None
+        held_out = _errors(features, targets, groups % _FOLDS, is_fitted)[is_tested]
+        # No model needs to be worse than a constant.
+        low, high = float(planned.mean()), min(1.0, float(held_out.mean()))
+        members = np.unique(groups[is_tested], return_inverse=True)[1]
+        gaps = np.bincount(members, np.sqrt(held_out) - np.sqrt(planned))
+        is_significant = gaps.mean() * np.sqrt(len(gaps)) > _STANDARD_ERRORS * gaps.std()
+        # Near a perfect score, a small gap is a much larger error.
+        is_large = high > max(low + _GAP, low * _ERROR_RATIO) or high > max(low + 0.01, 1.5 * low)
+        if is_significant and is_large:
+            return 1 - low, 1 - high
+        return None
+
+
+def _errors(features: Floats, targets: Floats, folds: Ints, is_fitted: Mask) -> Floats:
+    """The squared error of each row, from a model that was fitted on the other folds."""
+    predictions = np.zeros_like(targets)
+    for fold in np.unique(folds):
+        is_held = folds == fold
+        if (rows := is_fitted & ~is_held).any():
+            predictions[is_held] = fit(features[rows], targets[rows])(features[is_held])
+    return np.asarray(((predictions - targets) ** 2).sum(axis=1))

@@ -1,0 +1,78 @@
+"""Points out linked rows that may not belong: of another kind of owner, outdated or deleted."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+
+from tondo.app.starter.service.draft.findings import listed
+from tondo.app.starter.service.draft.key_names import is_own_key, stem, table_stems
+from tondo.app.starter.service.draft.measures import is_unique
+from tondo.app.starter.service.draft.routes import Routes
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.views import Facts
+
+_TYPE = re.compile(r"(.*?)_?(?:type|kind|class|model|table)(?:_?(?:id|name|code))?")
+_ANY_OWNER = re.compile(r".{3,}able|object|entity|record|resource|res|target|parent|owner|ref")
+_STALE = re.compile(
+    r"(?:\w*_)?(?:is_?)?(?:deleted|removed|archived|voided|superseded|obsolete|discarded)"
+    r"(?:_?(?:at|on|date|flag|ind|yn))?"
+    r"|(?:is_?)?(?:current|latest|newest|delete|del)(?:_?(?:row|record|version))?"
+    r"(?:_?(?:flag|flg|ind|yn))?"
+)
+_VERSION = re.compile(r"(?:is_?)?(?:active|valid)(?:_?flag)?|(?:row_)?(?:version|revision)(?:_no)?")
+_MOST_TYPES = 50
+
+
+def mixed_row_notes(
+    tables: Sequence[Table], routes: Routes, unused: Collection[str], facts: Sequence[Facts]
+) -> Iterator[str]:
+    """Warnings about the links that the project follows."""
+    by_name = {table.name: table for table in tables}
+    looked_up = {each.table.name for each in facts}
+    for before, name, join in routes.joins_in_use(unused):
+        near, far = by_name[before], by_name[name]
+        yield from _polymorphic_notes(near, join.columns, far, join.other_columns[-1])
+        yield from _polymorphic_notes(far, join.other_columns, near, join.columns[-1])
+        if name not in looked_up:
+            yield from _stale_row_notes(far, join.other_columns)
+
+
+def _polymorphic_notes(
+    table: Table, keys: Sequence[str], other: Table, other_key: str
+) -> Iterator[str]:
+    """A warning if a column such as owner_type says which table a key refers to."""
+    key, targets = keys[-1], {stem(other_key)} - {""} or table_stems(other.name)
+    if stem(key) in {"", *targets, *table_stems(table.name)}:
+        return
+    for name, column in table.columns.items():
+        match = _TYPE.fullmatch(name)
+        if not match or name in keys or not (column.is_key and 1 < column.distinct <= _MOST_TYPES):
+            continue
+        types = [str(value) for value in column.values.drop_null().unique().to_pylist()]
+        names_table = any(stem(re.split(r"\W", each.casefold())[-1]) in targets for each in types)
+        is_pair = stem(match[1]) == stem(key)
+        is_generic = match[1] in ("content", stem(key)) and _ANY_OWNER.fullmatch(stem(key))
+        if names_table or is_pair or is_generic:
+            yield (
+                f"Check: {table.name}.{key} is linked to {other.name}.{other_key} "
+                f"whatever its {name} is "
+                f"({listed(types)}). If that says which table the id belongs to, unrelated rows "
+                f"are matched: empty {key} in the rows of the other types, and run init again."
+            )
+
+
+def _stale_row_notes(table: Table, keys: Sequence[str]) -> Iterator[str]:
+    """A warning if rows are aggregated although a column marks some as outdated or deleted."""
+    if not set(keys) <= table.columns.keys() or is_unique(table, keys):
+        return
+    lists_entities = is_own_key(keys[-1], table.name)
+    for name, column in table.columns.items():
+        is_mark = _STALE.fullmatch(name) and (column.dtype == "time" or column.distinct <= 2)
+        is_version = lists_entities and _VERSION.fullmatch(name)
+        if (is_mark or is_version) and column.distinct + bool(column.values.null_count) > 1:
+            yield (
+                f"Check: all rows of {table.name} with the same {' and '.join(keys)} count, "
+                f"whatever their {name} is. If it marks old versions or deleted rows, remove those "
+                "that were no longer valid when predictions were due, and run init again."
+            )

@@ -1,0 +1,105 @@
+"""Writes the model.py of a drafted project."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Sequence
+from dataclasses import asdict
+from datetime import UTC, datetime, timedelta
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.assumptions import HEADING
+from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.horizons import duration_parts
+from tondo.app.starter.service.draft.learner import half_life_days, learner_arguments
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.periods import find_periods
+from tondo.app.starter.service.draft.source_text import WIDTH, literal
+from tondo.app.starter.service.draft.splitting import balanced_seed
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_FEW_ROWS = 5_000
+
+
+def model_file(choices: Choices, family: str, name: str, question: str) -> str:
+    """The source of the model ``family``, which predicts the column ``name``."""
+    main, outcome = choices.main, choices.outcome
+    spine = [f'table="lake.{main.name}"']
+    spine += [f'time="{choices.time}"'] if choices.time else []
+    spine += [f"label={_label(outcome)}"]
+    imports, moments = [], ""
+    if not choices.by:
+        moments = f"{_moments(choices)}\n\n"
+        imports.append(f"from datetime import datetime{', timedelta' if choices.gap else ''}\n")
+        gap = " - GAP" if choices.gap else ""
+        periods = f"train=(START, VALIDATE{gap}), validate=(VALIDATE, TEST{gap}), test=(TEST, END)"
+        split = f"TimeSplit({periods})"
+    else:
+        by = [literal(column) for column in choices.by]
+        columns = by[0] if len(by) == 1 else f"({', '.join(by)})"
+        shares = ", validate=0.15, test=0.2" if main.rows < _FEW_ROWS else ""
+        seed = balanced_seed(main, choices.by, *((0.15, 0.2) if shares else (0.1, 0.1)))
+        split = f"RandomSplit(by={columns}{shares}{f', seed={seed}' if seed else ''})"
+    uses = {"col": outcome.happened is not None, "days": half_life_days(choices) > 0}
+    if functions := [function for function, is_used in uses.items() if is_used]:
+        imports.append(f"from tondo.features import {', '.join(functions)}")
+    names = ", ".join(sorted(["CanvasModel", "Gates", "Spine", split.partition("(")[0]]))
+    imports.append(f"from tondo.training import {names}")
+    arguments = {
+        "family": literal(family),
+        "service": f'"{name}_inputs"',
+        "spine": f"Spine({', '.join(spine)})",
+        "split": split,
+        "answer": "" if outcome.answer == "probability" else f'"{outcome.answer}"',
+        **learner_arguments(choices),
+        "gates": "Gates(significance=0.01)",
+        "description": literal(question),
+    }
+    lines = "".join(_argument(key, value) for key, value in arguments.items() if value)
+    head = "\n".join([f'"""{question}"""\n', *imports])
+    return f"{head}\n\n{moments}{_comment(choices.assumptions)}MODEL = CanvasModel(\n{lines})\n"
+
+
+def _argument(name: str, value: str) -> str:
+    """An argument in a line of its own, or in several if it is long."""
+    if len(name) + len(value) < WIDTH or not value.endswith(")"):
+        return f"    {name}={value},\n"
+    call, _, inside = value[:-1].partition("(")
+    parts = re.split(r", (?=\w+=)", inside)
+    return f"    {name}={call}(\n{''.join(f'        {part},{chr(10)}' for part in parts)}    ),\n"
+
+
+def _label(outcome: Outcome) -> str:
+    name = literal(outcome.column.name)
+    return name if outcome.happened is None else f"col({name}) == {literal(outcome.happened)}"
+
+
+def _comment(assumptions: Sequence[str]) -> str:
+    if not assumptions:
+        return ""
+    lines = [f"# {HEADING}"]
+    for text in assumptions:
+        lines += textwrap.wrap(text, WIDTH, initial_indent="# - ", subsequent_indent="#   ")
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _moments(choices: Choices) -> str:
+    """Where training, validation and test begin, where the test ends, and the gap between them."""
+    periods = find_periods(choices.main.columns[choices.time], choices.outcome, choices.gap)
+    try:
+        moments = {n: _EPOCH + timedelta(microseconds=at) for n, at in asdict(periods).items()}
+    except OverflowError:
+        raise BadInput(
+            f"{choices.time} of {choices.main.name} has placeholders such as 0001-01-01 or "
+            "9999-12-31, so its rows cannot be split by time",
+            "Empty those cells, or name another column with --time.",
+        ) from None
+    lines = [
+        f'{name.upper()} = datetime.fromisoformat("{at.isoformat()}")'
+        for name, at in moments.items()
+    ]
+    if choices.gap:
+        count, unit = duration_parts(choices.gap)
+        lines.append(f"GAP = timedelta({unit}={count})  # how long it takes to know a label")
+    return "\n".join(lines)

@@ -1,0 +1,259 @@
+"""Recognizes columns of numbers despite units, placeholders and a few mistakes."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Container
+from contextlib import suppress
+from dataclasses import replace
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.damaged_cells import ROUNDED
+from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding, Values
+from tondo.app.starter.service.draft.key_names import may_be_a_count, may_say_id, says_id
+from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.cells import without_unit
+from tondo.features.reading.column import UNCLEAR, BadColumn, Column, Unclear
+from tondo.features.reading.names import is_named_like_an_id
+from tondo.features.reading.natural import CODES
+from tondo.features.reading.numbers import unit_of
+
+_NUMBER = (
+    r"(?i)^\s*[-+(\x{2212}]?"
+    r"(?:[.,]?\d[\d.,'\x{2019}\s\x{a0}\x{202f}]*(?:e[-+]?\d+)?|inf|infinity)\)?\s*$"
+    r"|^\s*\d[\d.,' ]*[.,]\d+-\s*$"
+)
+_SIGN_AFTER = r"\s*(?i:-|cr|dr)"
+_QUANTITY = (
+    r"^\s*(?:[A-Z]{0,2}\p{Sc}|[A-Z]{3} |(?i:about|approx|ca|rs|kr)\.?|[-+<>=~≈≤≥(\s])*"
+    r"\d[\d.,' ]*(?:[^\d\s@]{0,12}(?: \pL{1,3})?| \pL+[23])\s*$"  # $5, 5 lb, <5, 5 m2
+    r"|^\D{0,12}\d[\d,]*[.,]\d+\D{0,20}$"  # any words around a fraction
+    r"|^(?:\d{1,3} ?(?:[dhms'\"]|hrs?|min|ft|in|lbs?|oz) ?){2,3}$"  # 1h 20m
+    r"|^\p{Sc}?\d{1,3}k? ?(?:-|to|/) ?\p{Sc}?\d{1,3}\D{0,8}$"  # 10-20, 120/80
+)
+"""A number with some decoration, but not a code such as C17, a date or an address."""
+_CODE_NAME = re.compile(r"(^|_)(?<!of_)(?<!per_)(code|version|icd_?\d*)$")
+_IS_TEXT = "is read as text"
+_SAMPLE = 1_000
+_FEW_VALUES = 20
+"""Up to this many numbers may be the names of categories, together with such as 3+."""
+_FREQUENT = 20
+_MOST_CODES = 100
+
+
+def as_numbers(raw: RawColumn, column: Column, values: Values) -> Finding | None:
+    """How to read a column of numbers; None if it is none.
+
+    The type is ``str`` if too many values are not numbers, which a note then says. Raises BadInput
+    if the decimal sign is unclear.
+    """
+    unit = _unit(values)
+    bare = replace(values, texts=without_unit(values.texts, unit)) if unit else values
+    if bare.share(_NUMBER) < MOSTLY:
+        return _with_unclear_sign(raw, values) or _with_several_units(raw, values)
+    # A few values like 007 or +44 are mistakes at worst, but more of them are ids.
+    codes = bare.share(CODES)
+    if bare.share(r"^(0{8}|00010101|(19|20|99)\d\d[01]\d[0-3]\d)$") == 1:
+        codes = 0  # dates, some of them unknown
+    if codes * bare.rows > (0 if is_named_like_an_id(raw.name) else 1):
+        return None
+    if is_named_like_an_id(raw.name) and bare.share(ROUNDED):
+        return Finding("str")
+    if raw.is_code and values.share(r"^\s*-?\d+(?:\.0)?\s*$") < 1:
+        return Finding("str")
+    is_code = _CODE_NAME.search(raw.name) or _has_dotted_ids(raw.name, bare)
+    if is_code and bare.share(r"^\d+\.\d*[1-9]\d*$") > RARE:
+        return Finding("str")  # as numbers, the versions 3.1 and 3.10 would be one
+    column = replace(
+        column, format=replace(column.format, units={raw.name: unit} if unit else None)
+    )
+    errors, are_few = values.mistakes(lambda texts: cast_column(column, texts, "float"))
+    for text, error in errors.items():
+        is_open = column.decimal == UNCLEAR and "--decimal" in error.hint and not are_few
+        if isinstance(error, Unclear) or is_open:
+            raise BadInput(
+                f"{raw.place_of(text)}: {raw.name} is {text!r}, and the decimal sign is unclear",
+                "Name it with --decimal , or --decimal .",
+            )
+    if not are_few or _are_names(raw, values, list(errors)):
+        return _as_text(raw, next(iter(errors)), "is not a number")
+    finding = Finding("float", unit=unit)
+    if text := _first_match(values, r"[.,]\d+-", errors):
+        finding.notes.append(
+            f"{raw.place_of(text)}: {text!r} has its minus sign at the end. Such values of "
+            f"{raw.name} are read as negative numbers."
+        )
+    for text in list(errors):
+        if (digits := _in_ascii_digits(text)) and _parses(column, pa.array([digits]), "float"):
+            finding.read_as[text] = digits
+            del errors[text]
+    if is_named_like_an_id(raw.name):  # R writes the id 100000 as 1e+05
+        short = values.texts.filter(pc.match_substring_regex(values.texts, r"^\de\+0\d$"))
+        finding.read_as |= {text: str(int(float(text))) for text in short.to_pylist()}
+    finding.read_as_empty(raw, [*errors, *values.placeholders], "not a number")
+    if not unit and (is_named_like_an_id(raw.name) or _names_a_key(raw.name)):
+        finding.read_as_empty(
+            raw, _stray_fractions(values, column, finding), "not a whole number like the other ids"
+        )
+    stray = [] if unit else _stray(values, column, values.without(finding.read_as))
+    finding.read_as_empty(raw, stray, "neither 0 nor 1, unlike all others")
+    texts = values.without(finding.read_as)
+    fixed = pa.array(list(filter(None, finding.read_as.values())), pa.string())
+    if _parses(column, pa.concat_arrays([texts, fixed]), "int"):
+        finding.dtype = "int"
+    if unit == "%":
+        # Without the sign, 12 may mean 12% or 1,200%.
+        unsigned = texts.filter(pc.match_substring_regex(texts, r"^[^%]*[1-9][^%]*$"))
+        finding.read_as_empty(raw, unsigned.to_pylist(), "not a percentage")
+        finding.notes.append(f"{raw.name} has percentages: 12% is read, and requested, as 0.12.")
+    finding.notes += _merged_code_notes(raw, texts)
+    return finding
+
+
+def _has_dotted_ids(name: str, values: Values) -> bool:
+    """Whether an id has parts, as 12.3 has. In 12.345, the dot may separate thousands."""
+    is_named = says_id(name) and is_named_like_an_id(name)
+    return is_named and values.share(r"^\d+\.(?:\d\d?|\d{4,})$") > 1 - MOSTLY
+
+
+def _merged_code_notes(raw: RawColumn, texts: pa.Array) -> list[str]:
+    """A warning if two distinct texts are one number, like the versions 3.1 and 3.10."""
+    if len(texts) > _MOST_CODES and len(raw.files) > 1:
+        return []  # each file may round in its own way
+    spellings: dict[str, str] = {}
+    dotted = texts.filter(pc.match_substring_regex(texts, r"^\d+\.\d+$"))[: 10 * _SAMPLE]
+    for text in sorted(dotted.to_pylist()):
+        if (other := spellings.setdefault(text.rstrip("0"), text)) != text:
+            note = (
+                f"Check: {raw.name} has {other!r} and {text!r} ({raw.place_of(text)}), which are "
+                "read as one number. If they are different versions or codes, write all values "
+                f"like v{text.replace('.', '_')}, and run init again."
+            )
+            return [note]
+    return []
+
+
+def unread_number_note(raw: RawColumn, values: Values, finding: Finding) -> str:
+    """A warning for a column of quantities that stays text, unless its finding has one."""
+    if finding.dtype != "str" or any(_IS_TEXT in note for note in finding.notes):
+        return ""
+    if is_named_like_an_id(raw.name) or values.share(_QUANTITY) < MOSTLY:
+        return ""
+    if values.share(r"^\s*(?:0\d|\+\d{6})") > RARE:  # postal codes and phone numbers
+        return ""
+    forms = pc.replace_substring_regex(values.texts, r"-?\d[\d.,]*", "0")
+    if len(values.texts) <= _FEW_VALUES and not values.share(r"\p{Sc}|\d ?\pL"):
+        return ""  # categories such as 18-25 or 3+
+    texts = [values.texts[forms.index(form).as_py()].as_py() for form in forms.unique()[:2]]
+    examples = " and ".join(f"{text!r} ({raw.place_of(text)})" for text in texts)
+    return (
+        f"Check: {raw.name} {_IS_TEXT}, although it has numbers such as {examples}. If it is a "
+        "quantity, store plain numbers in one unit, and run init again."
+    )
+
+
+def _names_a_key(name: str) -> bool:
+    return may_say_id(name) and not may_be_a_count(name)
+
+
+def _stray_fractions(values: Values, column: Column, finding: Finding) -> list[str]:
+    """The few numbers with a fraction among many whole ones."""
+    texts = values.without(finding.read_as)
+    floats = cast_column(column, texts, "float")
+    fractions: list[str] = texts.filter(pc.not_equal(pc.floor(floats), floats)).to_pylist()
+    are_few = len(fractions) <= _FEW_VALUES and values.rows_with(fractions) <= RARE * values.rows
+    return fractions if are_few else []
+
+
+def _unit(values: Values) -> str:
+    """The unit that most values have, or ""."""
+    units = _units(values)
+    unit, rows = units.most_common(1)[0]
+    return unit if rows >= MOSTLY * units.total() else ""
+
+
+def _units(values: Values) -> Counter[str]:
+    units = Counter[str]()
+    texts, counts = values.texts[:_SAMPLE].to_pylist(), values.counts[:_SAMPLE].to_pylist()
+    for text, count in zip(texts, counts, strict=True):
+        if text.strip() != "0":  # zero is often written without its unit
+            units[unit_of(text)] += count
+    return units or Counter({"": 1})
+
+
+def _with_unclear_sign(raw: RawColumn, values: Values) -> Finding | None:
+    """A note for amounts such as 123.45 CR or 65-, which may or may not be negative."""
+    text = _first_match(values, rf"\d{_SIGN_AFTER}\s*$")
+    if not text or values.share(rf"^\s*\d[\d.,]*(?:{_SIGN_AFTER})?\s*$") < MOSTLY:
+        return None
+    return _as_text(raw, text, "may or may not be negative")
+
+
+def _first_match(values: Values, pattern: str, excluded: Container[str] = ()) -> str:
+    texts = values.texts.filter(pc.match_substring_regex(values.texts, pattern))
+    return next((text.as_py() for text in texts if text.as_py() not in excluded), "")
+
+
+def _with_several_units(raw: RawColumn, values: Values) -> Finding | None:
+    """A note for amounts in several currencies, which must not be read as one."""
+    if values.share(r"^\s*-?(?:\p{Sc}\s*\d[\d.,]*|\d[\d.,]*\s*[\p{Sc}%]?)\s*$") < MOSTLY:
+        return None
+    usual = _units(values).most_common(1)[0][0]
+    texts = values.texts[:_SAMPLE].to_pylist()
+    other = next((text for text in texts if unit_of(text) != usual), None)
+    return None if other is None else _as_text(raw, other, "has another unit than most values")
+
+
+def _as_text(raw: RawColumn, text: str, why: str) -> Finding:
+    note = (
+        f"{raw.place_of(text)}: {text!r} {why}, so {raw.name} {_IS_TEXT}. If it should be a "
+        "number, correct the file."
+    )
+    return Finding("str", notes=[] if is_named_like_an_id(raw.name) else [note])
+
+
+def _are_names(raw: RawColumn, values: Values, texts: list[str]) -> bool:
+    """Whether texts among numbers are meant as they are: ids such as C17, or categories."""
+    rows = values.rows_with(texts)
+    if is_named_like_an_id(raw.name):
+        return rows > 1
+    return len(values.texts) <= _FEW_VALUES and rows > len(texts)
+
+
+def _in_ascii_digits(text: str) -> str:
+    """A number that was typed in full-width characters, or ""."""
+    is_wide = all(each.isascii() or unicodedata.east_asian_width(each) == "F" for each in text)
+    return unicodedata.normalize("NFKC", text) if is_wide and not text.isascii() else ""
+
+
+def _parses(column: Column, texts: pa.Array, dtype: str) -> bool:
+    with suppress(BadColumn):
+        cast_column(column, texts, dtype)
+        return True
+    return False
+
+
+def _stray(values: Values, column: Column, texts: pa.Array) -> list[str]:
+    """The only value that keeps a column from being yes or no. A 2 may be a real count."""
+    if len(texts) != 3:
+        return []
+    numbers = dict(
+        zip(cast_column(column, texts, "float").to_pylist(), texts.to_pylist(), strict=True)
+    )
+    rows = {number: values.rows_with([text]) for number, text in numbers.items()}
+    if min(rows.get(0, 0), rows.get(1, 0)) < _FREQUENT:
+        return []
+    return [text for number, text in numbers.items() if rows[number] == 1 and number != 2]
+
+
+def are_whole(numbers: pa.Array) -> bool:
+    """Whether floats are whole numbers, or missing."""
+    known = numbers.filter(pc.invert(pc.is_nan(numbers)))
+    is_whole = pc.and_(pc.equal(pc.floor(known), known), pc.less(pc.abs(known), 2.0**53))
+    return bool(pc.all(is_whole).as_py())

@@ -1,0 +1,29 @@
+"""Gives a start to validity periods whose blank start means "since always"."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pyarrow as pa
+
+from tondo.app.starter.service.draft.event_times import find_validity
+from tondo.app.starter.service.draft.prepare_functions import fill_start
+from tondo.app.starter.service.draft.steps import FillStart
+from tondo.app.starter.service.draft.tables import Table
+
+
+def with_period_starts(table: Table) -> Table:
+    """The table with an early date for blank starts, if its rows then are versions of a key."""
+    keys = [name for name, column in table.columns.items() if column.is_key]
+    for name, column in table.columns.items():
+        if column.dtype != "time" or not column.values.null_count:
+            continue
+        starts = fill_start(pa.table({name: column.values}), name)[name].combine_chunks()
+        filled = replace(table, columns={**table.columns, name: replace(column, values=starts)})
+        periods = (find_validity(filled, [key]) for key in keys)
+        if any(period and period.start == name for period in periods):
+            change = f'has 1900-01-01 for a blank {name}, which is taken to mean "since always"'
+            return replace(
+                filled, steps=(*table.steps, FillStart(name)), changes=(*table.changes, change)
+            )
+    return table

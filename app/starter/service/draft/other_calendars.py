@@ -1,0 +1,63 @@
+"""Points out times in parts that may not follow the calendar year or ISO weeks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from datetime import date
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import is_number, numbers
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.time_parts import TimeParts
+from tondo.features.durations import DAY
+
+_OTHER_YEAR = re.compile(r"fiscal|financial|academic|school|season|crop|tax|(^|_)fy")
+_HINT = "add a column with the date of each row, and name it with --time."
+
+
+def other_calendar_notes(table: Table, parts: TimeParts) -> Iterator[str]:
+    """States how the parts are read, with a Check line where the data suggests otherwise."""
+    if len(parts.columns) < 2:
+        (name,) = parts.columns.values()
+        if 0 < np.nanmax(numbers(table.columns[name]) % 1) < 0.125:
+            yield (
+                f"Check: {table.name}.{name} is read as decimal years, so 2020.12 is in February. "
+                "If that means December, write it like 2020-12."
+            )
+        return
+    year, week = parts.columns["year"], parts.columns.get("week")
+    if _OTHER_YEAR.search(year) or _jumps_with_each_year(table, parts):
+        yield (
+            f"Check: {table.name}.{year} may not begin in January, but is read as a calendar year. "
+            f"If that puts rows in the wrong order, {_HINT}"
+        )
+    if week and (example := _impossible_week(table, year, week)):
+        yield (
+            f"Check: {table.name} has {example}, which is no ISO week, so its rows fall into a "
+            f"week of another year. To keep them apart, {_HINT}"
+        )
+    elif week:
+        yield f"{parts} are read as ISO weeks. For another numbering, {_HINT}"
+
+
+def _jumps_with_each_year(table: Table, parts: TimeParts) -> bool:
+    """Whether the time of sorted rows skips a year whenever the year goes up."""
+    year = table.columns[parts.columns["year"]]
+    if not is_number(year):
+        return False
+    jumps = np.diff(numbers(parts.values))[np.diff(numbers(year)) == 1] / DAY
+    return len(jumps) > 1 and bool(((jumps > 367) & (jumps < 460)).all())
+
+
+def _impossible_week(table: Table, year: str, week: str) -> str:
+    columns = table.columns[year], table.columns[week]
+    if not all(map(is_number, columns)):
+        return ""
+    years, weeks = map(numbers, columns)
+    is_suspect = np.isin(weeks, (0, 53)) & (years >= 1) & (years <= 9999)
+    for each_year, number in np.unique(np.c_[years, weeks][is_suspect].astype(int), axis=0):
+        if number != date(each_year, 12, 28).isocalendar().week:  # always in the last week
+            return f"week {number} of {each_year}"
+    return ""

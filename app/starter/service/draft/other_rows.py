@@ -1,0 +1,43 @@
+"""Recognises a table that has other rows of the table to learn from, such as a test set."""
+
+from __future__ import annotations
+
+import re
+
+from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
+from tondo.app.starter.service.draft.key_names import names_a_row_number, stem
+from tondo.app.starter.service.draft.measures import matching_rows
+from tondo.app.starter.service.draft.tables import Column, Table
+
+_PART = re.compile(r"(^|_)(test|train|val|valid|validation|eval|holdout|unlabell?ed)(ing)?(_|$)")
+_THEIRS, _OURS, _FEWEST_COLUMNS = 0.8, 0.6, 3
+"""The shares of each table's columns that tables of one shape have in common, and their number."""
+
+
+def has_other_rows(table: Table, main: Table, label: str) -> bool:
+    """Whether a table continues ``main`` instead of describing its rows.
+
+    Earlier events of the same shape, such as last year's orders, are a history and do not count.
+    """
+    names = set(table.columns) - {label}
+    shared = names & set(main.columns)
+    if not shared or len(shared) < _THEIRS * len(names):
+        return False
+    is_wide = len(shared) >= max(_FEWEST_COLUMNS, _OURS * (len(main.columns) - 1))
+    is_alike = is_wide and not all(is_named_id(main.columns[name]) for name in shared)
+    if is_alike and _PART.search(table.name):
+        return True
+    if event_time(table):
+        return False
+    pairs = [(as_key(main.columns[name]), as_key(table.columns[name])) for name in shared]
+    ids = [(a, b) for a, b in pairs if is_row_id(a) and a.dtype == b.dtype]
+    if any(_overlap(a, b) for a, b in ids if not names_a_row_number(a.name)):
+        return False
+    # A sample submission has only ids and the label.
+    is_disjoint = any(not _overlap(a, b) for a, b in ids if stem(a.name) or shared == names)
+    return is_alike or (is_disjoint and label in table.columns)
+
+
+def _overlap(ours: Column, theirs: Column) -> bool:
+    return bool((matching_rows([ours], [theirs]) >= 0).any())

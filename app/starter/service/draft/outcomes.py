@@ -1,0 +1,151 @@
+"""What a column to predict is: a probability, one of several classes, or a number."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.damaged_cells import LARGEST_NUMBER
+from tondo.app.starter.service.draft.tables import Column
+from tondo.training.package.arrays import Floats
+
+_MOST_CLASSES, _MOST_GRADES, _MOST_CODES = 100, 10, 30
+_YES = frozenset({"yes", "y", "true", "t", "positive", "success", "won", "spam", "fraud"})
+"""Texts that say that something happened."""
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The column to predict. ``answer`` is what a model returns for it.
+
+    ``happened`` is the value whose probability is learned; None if the column is a bool.
+    """
+
+    column: Column
+    answer: str
+    happened: str | float | None = None
+
+    def numbers(self) -> Floats:
+        """The outcomes as numbers, one column for each class; NaN where they are unknown."""
+        values = self.column.values
+        if self.answer == "classes":
+            codes = values.dictionary_encode()
+            places = np.arange(len(codes.dictionary))
+            known = codes.indices.to_numpy(zero_copy_only=False)[:, None]
+            return np.where(np.isnan(known.astype(float)), np.nan, known == places)
+        if self.happened is not None:
+            values = pc.equal(values, pa.scalar(self.happened, values.type))
+        floats = values.cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
+        return np.where(np.abs(floats) < LARGEST_NUMBER, floats, np.nan)[:, None]
+
+
+def outcome_of(column: Column, answer: str = "") -> Outcome:
+    """What a model can learn of a column; ``answer`` is the user's choice, if any.
+
+    Raises BadInput for a column without at least two values, or that does not allow the answer.
+    """
+    if "<" in column.dtype:
+        raise BadInput(
+            f"{column.name} has lists, which cannot be predicted",
+            "Name a column with one value in each row with --predict.",
+        )
+    if answer != "classes":
+        _require_exact_numbers(column)
+    outcome = _usual_outcome(column)
+    if answer in ("", outcome.answer):
+        return outcome
+    if answer not in (answers := _answers(outcome)):
+        raise BadInput(
+            f"--answer {answer} does not fit {column.name}, a column of type {column.dtype} with "
+            f"{column.distinct:,} different values",
+            f"Write --answer {' or '.join(answers)}.",
+        )
+    return Outcome(column, answer)
+
+
+def _require_exact_numbers(column: Column) -> None:
+    """Raises BadInput for a quantity that is text only because of bounds such as <5."""
+    if column.dtype != "str" or column.distinct <= _MOST_GRADES:
+        return
+    texts = column.values.drop_null().unique()
+    others = texts.filter(pc.invert(pc.match_substring_regex(texts, r"^-?[\d.,]+$")))
+    bounds = others.filter(pc.match_substring_regex(others, r"^[<>≤≥*]|\+$"))
+    if len(bounds) and len(others) <= len(texts) / 5:
+        classes = " To predict each text as a class, add --answer classes."
+        raise BadInput(
+            f"{column.name} has numbers, but also {bounds[0].as_py()!r}",
+            "Replace such values with numbers, or empty them."
+            + (classes if column.distinct <= _MOST_CLASSES else ""),
+        )
+
+
+def _answers(outcome: Outcome) -> list[str]:
+    column = outcome.column
+    is_possible = {
+        "probability": outcome.answer == "probability",
+        "classes": column.is_key and 2 < column.distinct <= _MOST_CLASSES,
+        "value": column.dtype in ("int", "float"),
+    }
+    return [answer for answer in is_possible if is_possible[answer]]
+
+
+def answer_notes(outcome: Outcome) -> Iterator[str]:
+    """Says how a label with a few whole numbers is taken, as they may be codes or a quantity."""
+    column = outcome.column
+    if outcome.happened == 0 and pc.min(column.values).as_py() == -1:
+        yield (
+            f"Check: {column.name} is 0 or -1, and the model predicts 0. If -1 means yes, as in "
+            "Access, change == 0 to == -1 in model.py."
+        )
+    if column.dtype != "int" or not 2 < column.distinct <= min(_MOST_CODES, column.known / 2):
+        return
+    ends = pc.min_max(column.values).as_py()
+    start = (
+        f"{column.name} has {column.distinct} different numbers, {ends['min']} to {ends['max']},"
+    )
+    if outcome.answer == "classes":
+        yield f"{start} and they are taken as classes. If they are a quantity, add --answer value."
+    else:
+        yield f"{start} and they are taken as a quantity. If they are codes, add --answer classes."
+
+
+def _usual_outcome(column: Column) -> Outcome:
+    values = [value for value in column.values.unique().to_pylist()[:64] if value is not None]
+    if column.distinct < 2:
+        raise BadInput(
+            f"{column.name!r} has the same value in all rows", "Choose a column that varies."
+        )
+    if column.dtype == "bool":
+        return Outcome(column, "probability")
+    if column.distinct == 2 and column.dtype in ("str", "int", "float"):
+        return Outcome(column, "probability", _happened(column, values))
+    if column.dtype == "str":
+        if column.distinct > _MOST_CLASSES:
+            raise BadInput(
+                f"{column.name!r} has {column.distinct:,} different texts",
+                f"A model can tell up to {_MOST_CLASSES} apart: choose another column.",
+            )
+        return Outcome(column, "classes")
+    if column.dtype == "int" and sorted(values) == [*range(min(values), max(values) + 1)]:
+        is_grade = column.distinct <= _MOST_GRADES and column.distinct**2 < column.known
+        return Outcome(column, "classes" if is_grade else "value")
+    if column.dtype in ("int", "float"):
+        return Outcome(column, "value")
+    raise BadInput(f"{column.name!r} is a {column.dtype}", "Choose a number, a bool or a text.")
+
+
+def _happened(column: Column, values: list[Any]) -> Any:
+    """The value that says yes, or else the greater of two numbers, or the rarer of two texts."""
+    if column.dtype != "str":
+        return max(values)
+    for value in values:
+        if str(value).strip().casefold() in _YES:
+            return value
+    counts = {value: int(pc.sum(pc.equal(column.values, value)).as_py()) for value in values}
+    return min(sorted(counts, key=str), key=lambda value: counts[value])

@@ -1,0 +1,155 @@
+"""Finds the rows that several files of a table have, so that each counts once."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from tondo.app.starter.service.draft.event_times import event_time, is_update_time
+from tondo.app.starter.service.draft.file_rows import FileRows, beyond_chance
+from tondo.app.starter.service.draft.guidance import Guidance
+from tondo.app.starter.service.draft.ids import as_key
+from tondo.app.starter.service.draft.key_names import (
+    is_own_key,
+    names_a_row_number,
+    names_an_entity,
+)
+from tondo.app.starter.service.draft.measures import Ints
+from tondo.app.starter.service.draft.steps import Read
+from tondo.app.starter.service.draft.tables import Table
+
+_HARDLY, _MOST, _NEARLY_ALL = 0.2, 0.5, 0.9
+_UNLIKELY = 0.01
+
+
+def without_overlap(table: Table, guidance: Guidance, *, is_main: bool) -> Table:
+    """The table as it was read, without the rows that a later file repeats.
+
+    Where the data does not prove that rows are copies, it asks, or keeps them and adds a note.
+    """
+    if np.count_nonzero(table.file_rows) < 2 or guidance.drops_duplicates.get(table.name) is False:
+        return table
+    rows = FileRows(table)
+    if not rows.compared:
+        return table
+    # Some exports number their own rows, so that copies differ in that column.
+    ignored = [n for n in rows.compared if names_a_row_number(n) and rows.counts_rows(n)]
+    # They differ in the time of the export, too. But files with row ids may be snapshots.
+    stamps = [n for n in rows.compared if is_update_time(n) and rows.is_file_constant(n)]
+    if event_time(table) not in ("", *stamps) and not any(map(rows.is_unique_in_files, rows.ids)):
+        ignored += stamps
+    rows.compared = [n for n in rows.compared if n not in ignored] or rows.compared
+    table = _without_copies(rows, guidance, is_main=is_main)
+    return _without_revisions(rows, table, guidance, is_main=is_main)
+
+
+def _without_copies(rows: FileRows, guidance: Guidance, *, is_main: bool) -> Table:
+    table, successors = rows.table, rows.successors(rows.compared)
+    count = int((successors >= 0).sum())
+    if not count:
+        return table
+    times = [name for name in rows.compared if table.columns[name].dtype == "time"]
+    shares = {name: _share_of_copies(rows, name, successors) for name in (*rows.ids, *times)}
+    is_certain = table.name in guidance.drops_duplicates or any(
+        _proves_copies(rows, name, share, count, is_event=is_main or bool(times))
+        for name, share in shares.items()
+    )
+    if not is_certain:
+        row_keys = [share for name, share in shares.items() if rows.is_unique_in_files(name)]
+        if row_keys and max(shares.values()) < _HARDLY:
+            return table
+        likely = [name for name, share in shares.items() if share >= _MOST]
+        if rows.are_equal_by_chance() and all(map(rows.are_equal_by_chance, likely)):
+            return table
+    _, first, second = _example(rows, successors)
+    what = f"{_repeats(count, table)}, such as one of {first} in {second}"
+    if table.is_complete and (is_certain or guidance.confirms(f"{what}. Are they copies?")):
+        return _keeping_last(rows, rows.compared, [*table.notes, f"{what}. Each counts once."])
+    fix = f"add --duplicates {table.name}=drop" if table.is_complete else "remove the copies"
+    return table.with_note(
+        f"Check: {what}, and every copy counts. If the files overlap, counts, sums and the score "
+        f"are wrong: {fix}.",
+    )
+
+
+def _share_of_copies(rows: FileRows, name: str, successors: Ints) -> float:
+    """Of the rows whose id or time a later file has, the share that it has in full."""
+    is_known = np.asarray(rows.table.columns[name].values.is_valid())
+    shared = int((rows.repeated([name]) & is_known).sum())
+    share = int(((successors >= 0) & is_known).sum()) / max(1, shared)
+    chance = rows.chance([each for each in rows.compared if each != name])
+    return share if share == 1 else beyond_chance(share, chance)
+
+
+def _proves_copies(rows: FileRows, name: str, share: float, count: int, *, is_event: bool) -> bool:
+    """Whether equal rows with this id or time are one row, and not two that look alike."""
+    is_row_id = name in rows.ids and rows.is_unique_in_files(name)
+    if share < (_MOST if is_row_id else _NEARLY_ALL):
+        return False
+    if is_row_id and is_own_key(name, rows.table.name):
+        return True
+    if rows.chance([each for each in rows.compared if each != name]) ** count > _UNLIKELY:
+        return False
+    if is_row_id:  # without a time, it may be the same payment in each month
+        return is_event or count < _MOST * sum(rows.table.file_rows[:-1])
+    return not rows.are_equal_by_chance(name) and (is_event or not names_an_entity(name))
+
+
+def _without_revisions(rows: FileRows, table: Table, guidance: Guidance, *, is_main: bool) -> Table:
+    """Deals with rows that a later file has with the same id and time, but with other values.
+
+    ``rows`` still has the copies that ``table`` may have lost.
+    """
+    compared, time = rows.compared, event_time(table)
+    periods = [name for name in compared if rows.is_file_constant(name)]
+    if time in periods or (periods and not time):
+        return table  # each file is about another month or shop
+    for name in filter(rows.is_unique_in_files, rows.ids):
+        successors = rows.successors([name, time] if time else [name])
+        is_revised = (successors >= 0) & ~rows.repeated(compared)
+        if not is_revised.any():
+            continue
+        if (successors >= 0).sum() < _MOST * rows.repeated([name]).sum():
+            continue  # the id comes back at other times
+        row, first, second = _example(rows, np.where(is_revised, successors, -1))
+        pair = [row, successors[row]]
+        differing = [n for n in compared if np.ptp(rows.codes([n])[pair])]
+        value = as_key(rows.table.columns[name]).values[row].as_py()
+        what = (
+            f"{_repeats(int(is_revised.sum()), table)} with other values: {name} {value} has "
+            f"another {differing[0]} in {second} than in {first}"
+        )
+        # A list of entities has no use for two rows, unless a time says when each one held.
+        is_list = is_own_key(name, table.name) and not (is_main or periods) and rows.agree(name)
+        is_list = is_list and all(table.columns[n].dtype != "time" for n in differing)
+        question = f"{what}. Should only the row from the last file count?"
+        if table.is_complete and (is_list or guidance.confirms(question)):
+            note = f"Check: {what}. Only the row from the last file, here {second}, counts."
+            return _keeping_last(rows, [name, time] if time else [name], [*table.notes, note])
+        return table.with_note(
+            f"Check: {what}. Both rows count. If one corrects the other, counts, sums and the "
+            "score are wrong: remove the outdated rows from the files.",
+        )
+    return table
+
+
+def _keeping_last(rows: FileRows, names: Sequence[str], notes: Sequence[str]) -> Table:
+    table, kept = rows.table, np.flatnonzero(~rows.repeated(names))
+    change = "has each row once, although its files overlap"
+    steps = [replace(step, same=tuple(names)) for step in table.steps if isinstance(step, Read)]
+    return replace(
+        rows.subset(kept), notes=notes, steps=tuple(steps), changes=(*table.changes, change)
+    )
+
+
+def _example(rows: FileRows, successors: Ints) -> tuple[int, str, str]:
+    """The first row that has a successor, and the names of both files."""
+    row = int(np.argmax(successors >= 0))
+    return row, rows.file_name(row), rows.file_name(successors[row])
+
+
+def _repeats(count: int, table: Table) -> str:
+    rows = "1 row" if count == 1 else f"{count:,} rows"
+    return f"{table.name} repeats {rows} of earlier files"

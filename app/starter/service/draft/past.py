@@ -1,0 +1,58 @@
+"""Looks up which rows of a linked table had happened before each row to learn from."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import Ints, numbers, shared_codes
+from tondo.app.starter.service.draft.tables import Column
+from tondo.training.package.arrays import Floats
+
+
+class Past:
+    """A point-in-time join in memory, to judge features before they are defined.
+
+    ``keys`` and ``moments`` (µs) describe the rows to learn from; ``event_keys`` and ``times`` the
+    events. Every result has one value for each row to learn from.
+    """
+
+    def __init__(
+        self, keys: Sequence[Column], moments: Floats, event_keys: Sequence[Column], times: Column
+    ) -> None:
+        self._codes, codes = shared_codes(keys, event_keys)
+        self._moments = np.nan_to_num(moments, nan=-np.inf, posinf=np.inf)
+        happened = numbers(times)
+        rows = np.flatnonzero((codes >= 0) & ~np.isnan(happened))
+        self._times, ranks = np.unique(happened[rows], return_inverse=True)
+        # One sorted number for key and time lets a binary search find both.
+        positions = codes[rows] * (len(self._times) + 1) + ranks
+        order = np.argsort(positions, kind="stable")
+        self._rows, self._positions = rows[order], positions[order]
+        self._first, self._next = self._index(-np.inf), self._index(self._moments)
+
+    def _index(self, moments: Floats | float) -> Ints:
+        """The position of each key's first event that is not before a moment."""
+        ranks = np.searchsorted(self._times, moments)
+        return np.searchsorted(self._positions, self._codes * (len(self._times) + 1) + ranks)
+
+    def count(self, start: float = -np.inf, end: float = 0) -> Floats:
+        """The number of events from ``start`` until before ``end``, in µs from each row's time."""
+        first = self._first if start == -np.inf else self._index(self._moments + start)
+        last = self._index(np.inf if end == np.inf else self._moments + end)
+        return (last - first).astype(np.float64)
+
+    def mean(self, values: Floats) -> Floats:
+        """The mean of a value of the earlier events; NaN if there is none."""
+        ordered = values[self._rows]
+        sums = np.concatenate([[0], np.cumsum(np.nan_to_num(ordered))])
+        counts = np.concatenate([[0], np.cumsum(~np.isnan(ordered))])
+        count = counts[self._next] - counts[self._first]
+        return np.asarray((sums[self._next] - sums[self._first]) / np.where(count, count, np.nan))
+
+    def latest(self, end: float = 0) -> Ints:
+        """The row number of the latest event before ``end``, as in ``count``; -1 if none."""
+        rows = np.append(self._rows, -1)
+        following = self._index(self._moments + end) if end else self._next
+        return np.where(following > self._first, rows[following - 1], -1)

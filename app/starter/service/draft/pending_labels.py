@@ -1,0 +1,52 @@
+"""Points out classes that only the newest rows have, which may mean "not known yet"."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.choices import Choices
+
+_NEWEST = 0.25
+_FEWEST_ROWS = 10
+"""Fewer rows may all be among the newest by chance."""
+_EXPECTED = 20
+"""How many rows of the other class must be missing at the end for a warning."""
+
+
+def pending_label_notes(choices: Choices) -> Iterator[str]:
+    """Warnings for classes that only the newest rows have, or that all of the newest rows have."""
+    if not choices.time:
+        return
+    label = choices.outcome.column
+    times = choices.main.columns[choices.time].values.cast(pa.int64())
+    rows = pa.table({"label": label.values, "time": times}).drop_null()
+    notes = [*_new_class_notes(label.name, rows)] if choices.outcome.answer == "classes" else []
+    yield from notes or _uniform_end_notes(label.name, rows.sort_by([("time", "descending")]))
+
+
+def _new_class_notes(name: str, rows: pa.Table) -> Iterator[str]:
+    classes = rows.group_by("label").aggregate([("time", "min"), ("time", "count")])
+    cutoff = pc.quantile(rows["time"], 1 - _NEWEST)[0].as_py()
+    for each in classes.sort_by("label").to_pylist():
+        if each["time_count"] >= _FEWEST_ROWS and each["time_min"] > cutoff:
+            yield (
+                f"Check: {name} is {each['label']!r} only in {each['time_count']:,} of the "
+                "newest rows. If that means that the outcome is not known yet, empty those cells, "
+                "and run init again."
+            )
+
+
+def _uniform_end_notes(name: str, newest_first: pa.Table) -> Iterator[str]:
+    if not newest_first.num_rows:
+        return
+    labels, times = newest_first["label"], newest_first["time"]
+    others = times.filter(pc.not_equal(labels, labels[0]))
+    count = len(times.filter(pc.greater(times, others[0]))) if len(others) else 0
+    if count * len(others) >= _EXPECTED * (len(times) - count):
+        yield (
+            f"Check: {name} is {labels[0].as_py()!r} in all of the newest {count:,} rows. If their "
+            "outcome is not known yet, empty those cells, and run init again."
+        )

@@ -1,0 +1,58 @@
+"""Divides the time that a table covers into periods for training, validation and test."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.measures import Ints
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.tables import Column
+from tondo.features.durations import DAY, SECOND
+
+_VALIDATE, _TEST = 0.7, 0.85
+"""The shares of the rows after which validation and test begin."""
+_LEAST_TRAINING = 0.4
+"""The share of the rows that gaps must leave for training."""
+
+
+@dataclass(frozen=True, slots=True)
+class Periods:
+    """Where training, validation and test begin, and where the test ends (µs)."""
+
+    start: int
+    validate: int
+    test: int
+    end: int
+
+
+def find_periods(time: Column, outcome: Outcome, gap: int) -> Periods:
+    """The periods of the labeled rows, if training and validation end a ``gap`` early."""
+    times = labeled_times(time, outcome)
+    last = len(times) - 1
+    start, validate, test, end = (int(times[int(s * last)]) for s in (0.0, _VALIDATE, _TEST, 1.0))
+    # With years or months, two shares may fall on the same time, and leave a part without rows.
+    if len(distinct := np.unique(times)) > 2:
+        third = max(int(np.searchsorted(distinct, test)), 2)
+        second = min(max(int(np.searchsorted(distinct, validate)), 1), third - 1)
+        validate, test = int(distinct[second]), int(distinct[third])
+    step = DAY if end - start > 30 * DAY else SECOND
+    if gap:
+        before = int(np.searchsorted(times, test // step * step - gap))
+        validate = int(times[max(0, before - 1 - int((_TEST - _VALIDATE) * last))])
+    return Periods(*(moment // step * step for moment in (start, validate, test, end + step)))
+
+
+def has_room(time: Column, outcome: Outcome, gap: int) -> bool:
+    """Whether enough rows are left to learn from with this gap between the periods."""
+    training_end = find_periods(time, outcome, gap).validate - gap
+    return bool((labeled_times(time, outcome) < training_end).mean() >= _LEAST_TRAINING)
+
+
+def labeled_times(time: Column, outcome: Outcome) -> Ints:
+    """The sorted times of the rows with a label (µs)."""
+    labeled = time.values.filter(outcome.column.values.is_valid()).drop_null()
+    times = np.asarray(labeled.cast("int64"))
+    return np.sort(times[is_plausible(times)])

@@ -1,0 +1,265 @@
+"""Writes the prepare.py of a drafted project, which repeats for later data what init prepared."""
+
+from __future__ import annotations
+
+import builtins
+import inspect
+import keyword
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from tondo.app.starter.service.draft import prepare_checks, prepare_functions
+from tondo.app.starter.service.draft.preparing import unused_name
+from tondo.app.starter.service.draft.reading_options import reading_options
+from tondo.app.starter.service.draft.row_keys import row_key
+from tondo.app.starter.service.draft.source_text import WIDTH, literal, word
+from tondo.app.starter.service.draft.steps import (
+    AddConstant,
+    AddPeriodEnd,
+    AddRowNumber,
+    AddTime,
+    AddTimeOfDay,
+    AddUp,
+    Cast,
+    DropDuplicates,
+    DropLater,
+    FillStart,
+    LookUp,
+    MarkFilled,
+    Read,
+    Step,
+    Steps,
+)
+from tondo.app.starter.service.draft.tables import Table
+
+RAW = "raw"
+"""The folder of a project that has the files from which tables are prepared."""
+_FUNCTIONS = {
+    name: inspect.getsource(function)
+    for module in (prepare_functions, prepare_checks)
+    for name, function in vars(module).items()
+    if inspect.isfunction(function) and function.__module__ == module.__name__
+}
+_RESERVED = {*keyword.kwlist, *dir(builtins), *_FUNCTIONS, "folder", "pa", "pc", "pq", "prepare"}
+_RESERVED |= {"UTC", "datetime", "timedelta", "month_number", "read_files"}
+_TIME_IMPORTS = {
+    "datetime": "from datetime import UTC, datetime, timedelta\n",
+    "months": "month_number, ",
+}
+
+
+class PrepareFile:
+    """The script for some prepared tables.
+
+    ``originals`` are all tables as they were read, and ``distinct`` the same without copies.
+    ``files`` has the script and its test by their paths. ``inputs`` are the tables that it reads.
+    """
+
+    def __init__(
+        self, prepared: Sequence[Table], originals: Sequence[Table], distinct: Sequence[Table]
+    ) -> None:
+        self.inputs: list[Table] = []
+        self._originals = {table.name: table for table in originals}
+        self._distinct = {table.steps: table for table in distinct}
+        self._group_keys = dict(pair for table in prepared for pair in _group_keys(table.steps))
+        self._variables: dict[Steps, str] = {}
+        self._lines: list[str] = []
+        self._called = {"check_files"}
+        results = [f"{literal(table.name)}: {self._variable(table.steps)}" for table in prepared]
+        self._lines.append(_enclose("return {", results, "}"))
+        names = _list("tables", [*dict.fromkeys(table.name for table in self.inputs)])
+        self._lines.insert(0, _enclose("check_files(", ["folder", names], ")"))
+        self._called = _with_callees(self._called)
+        script = _SCRIPT.format(
+            **{n: line if "add_time" in self._called else "" for n, line in _TIME_IMPORTS.items()},
+            inputs=", ".join(table.name for table in self.inputs),
+            body="\n".join(f"    {line}" for text in self._lines for line in text.split("\n")),
+            functions="\n\n".join(text for n, text in _FUNCTIONS.items() if n in self._called),
+        )
+        self.files = {"prepare.py": script, "test_prepare.py": _TEST}
+
+    def _variable(self, steps: Steps) -> str:
+        """Writes the statements for the steps that have none yet; returns their result's name."""
+        if steps not in self._variables:
+            rows = self._variable(steps[:-1]) if steps[1:] else "folder"
+            table = _table_name(steps)
+            function, suffix, arguments = self._call(steps[-1], table)
+            name = unused_name(f"{word(table)}{suffix}", {*_RESERVED, *self._variables.values()})
+            self._variables[steps] = name
+            self._called.add(function)
+            self._lines.append(_enclose(f"{name} = {function}(", [rows, *arguments], ")"))
+            for check, arguments in self._checks(steps):
+                self._called.add(check)
+                self._lines.append(_enclose(f"{check}(", [name, literal(table), *arguments], ")"))
+        return self._variables[steps]
+
+    def _checks(self, steps: Steps) -> Iterator[tuple[str, list[str]]]:
+        """The functions that check the result of some steps, with their further arguments."""
+        if steps in self._distinct:
+            columns, repeats = row_key(self._distinct[steps])
+            expected = [f"expected={repeats}"] if repeats else []
+            yield "check_repeats", [_list("columns", columns), *expected]
+        if isinstance(steps[-1], AddTime | AddTimeOfDay):
+            yield "check_blanks", [literal(steps[-1].column)]
+
+    def _call(self, step: Step, table_name: str) -> tuple[str, str, list[str]]:
+        """The function for a step, a suffix for its result's name, and its further arguments."""
+        match step:
+            case Read(name, same, per_file):
+                table = self._originals[name]
+                self.inputs.append(table)
+                options = [text.replace("\n    ", "\n") for text in reading_options(table)]
+                lists = {"same": same, "per_file": per_file}
+                if set(keys := self._group_keys.get(name, ())) <= set(table.columns):
+                    lists["added_up_by"] = keys
+                options[:0] = [_list(option, names) for option, names in lists.items() if names]
+                arguments = [literal(name), _dict("schema", table.schema()), *options]
+                return "read", "", arguments
+            case DropDuplicates(names):
+                return "drop_duplicates", "_distinct", [_list("columns", names)]
+            case Cast(column, dtype):
+                return "cast", "_typed", [literal(column), literal(dtype)]
+            case AddConstant(column):
+                return "add_constant", "_keyed", [literal(column)]
+            case AddRowNumber(column):
+                return "add_row_number", "_numbered", [literal(column)]
+            case AddTime(column, parts, zone):
+                options = [_dict("parts", dict(parts)), *_keywords(zone=zone)]
+                return "add_time", "_timed", [literal(column), *options]
+            case AddTimeOfDay(column, clock, zone):
+                options = _keywords(clock=clock, zone=zone)
+                return "add_time_of_day", "_timed", [literal(column), *options]
+            case FillStart(column):
+                return "fill_start", "_with_start", [literal(column)]
+            case MarkFilled(column, mark):
+                return "mark_filled", "_marked", [literal(column), *_keywords(mark=mark)]
+            case AddPeriodEnd(column, start, period, zone):
+                options = _keywords(start=start, period=period, zone=zone)
+                return "add_period_end", "_with_end", [literal(column), *options]
+            case LookUp(other, on, columns):
+                options = [
+                    literal(_table_name(other)),
+                    _dict("on", dict(on)),
+                    _dict("columns", dict(columns)),
+                ]
+                return "look_up", "_joined", [self._variable(other), *options]
+            case DropLater(other, on, time, other_time):
+                options = [literal(_table_name(other)), _dict("on", dict(on))]
+                options += _keywords(time=time, other_time=other_time)
+                return "drop_later", "_in_time", [self._variable(other), *options]
+            case AddUp(keys, totals):
+                options = [f"keys={literal(keys)}", _dict("totals", dict(totals))]
+                return "add_up", "_summary", [literal(table_name), *options]
+
+
+def _table_name(steps: Steps) -> str:
+    return steps[0].table if isinstance(steps[0], Read) else ""
+
+
+def _group_keys(steps: Steps) -> Iterator[tuple[str, tuple[str, ...]]]:
+    """The tables that these steps add up, each with its keys."""
+    for step in steps:
+        if isinstance(step, AddUp):
+            yield _table_name(steps), step.keys
+        elif isinstance(step, LookUp):
+            yield from _group_keys(step.other)
+
+
+def _with_callees(names: set[str]) -> set[str]:
+    """These functions of the script, and those that they call."""
+    calls = re.findall(r"(?<![.\w])(\w+)\((?!\))", "".join(_FUNCTIONS[name] for name in names))
+    called = names | (set(calls) & set(_FUNCTIONS))
+    return names if called == names else _with_callees(called)
+
+
+def _keywords(**arguments: str) -> list[str]:
+    return [f"{name}={literal(value)}" for name, value in arguments.items()]
+
+
+def _list(name: str, items: Sequence[str]) -> str:
+    return _enclose(f"{name}=[", map(literal, items), "]")
+
+
+def _dict(name: str, entries: Mapping[str, str | tuple[str, ...]]) -> str:
+    pairs = [f"{literal(key)}: {_value(value)}" for key, value in entries.items()]
+    return _enclose(f"{name}={{", pairs, "}")
+
+
+def _value(value: str | tuple[str, ...]) -> str:
+    if isinstance(value, str):
+        return literal(value)
+    return f"({', '.join(map(literal, value))}{'' if value[1:] else ','})"
+
+
+def _enclose(start: str, items: Iterable[str], end: str) -> str:
+    """Items between brackets: in one line if they fit, and otherwise each in its own."""
+    items = list(items)
+    line = f"{start}{', '.join(items)}{end}"
+    if len(line) <= WIDTH and "\n" not in line:
+        return line
+    lines = [f"    {part}" for item in items for part in f"{item},".split("\n")]
+    return "\n".join([start, *lines, end])
+
+
+_SCRIPT = '''\
+"""Prepares the tables that definitions.py reads from: {inputs}.
+
+    python prepare.py [FROM [TO]]
+
+FROM (default: raw) has a file or a folder named after each of these tables. It must have all rows
+that are looked up or added up, not only the new ones. Load the files in TO (default: data) with
+`tondo features ingest`.
+"""
+
+import sys
+{datetime}from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from tondo.features.preparing import TondoError, {months}read_files
+
+PROJECT = Path(__file__).parent
+
+
+def prepare(folder: Path) -> dict[str, pa.Table]:
+    """The prepared tables by name."""
+{body}
+
+
+{functions}
+
+if __name__ == "__main__":
+    source = Path(sys.argv[1]) if sys.argv[1:] else PROJECT / "raw"
+    target = Path(sys.argv[2]) if sys.argv[2:] else PROJECT / "data"
+    try:
+        tables = prepare(source)
+    except TondoError as error:
+        sys.exit(f"Error: {{error}}")
+    target.mkdir(parents=True, exist_ok=True)
+    for name, table in tables.items():
+        pq.write_table(table, target / f"{{name}}.parquet")
+        print(f"Wrote {{len(table):,}} rows to {{target / name}}.parquet")
+'''
+_TEST = '''\
+"""A test of prepare.py. Run it with pytest."""
+
+import pyarrow.parquet as pq
+import pytest
+from prepare import PROJECT, prepare
+
+
+@pytest.mark.skipif(not (PROJECT / "raw").exists(), reason="the data is not in Git")
+def test_the_prepared_tables_are_up_to_date() -> None:
+    """The tables in data/ are what prepare.py makes of the files in raw/."""
+    for name, table in prepare(PROJECT / "raw").items():
+        stored = pq.read_table(PROJECT / "data" / f"{name}.parquet")
+        assert table.column_names == stored.column_names
+        for column in table.column_names:
+            values, expected = table[column].to_pylist(), stored[column].to_pylist()
+            if table[column].type == "double":
+                expected = pytest.approx(expected, nan_ok=True)
+            assert values == expected, f"{name}.{column}"
+'''

@@ -1,0 +1,144 @@
+"""Prepares tables in the ways that feature definitions cannot express.
+
+A view aggregates the timed rows of one source by a key that those rows have. So rows without a time
+are added up here, and tables that are two links away get the columns that bring them one closer.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.measures import (
+    Mask,
+    count_groups,
+    group_means,
+    is_number,
+    key_codes,
+    matching_rows,
+    numbers,
+    take,
+)
+from tondo.app.starter.service.draft.prepare_functions import add_period_end
+from tondo.app.starter.service.draft.source_text import word
+from tondo.app.starter.service.draft.steps import (
+    AddPeriodEnd,
+    AddRowNumber,
+    AddUp,
+    DropLater,
+    LookUp,
+    Pairs,
+)
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.features.reading.format import Format
+from tondo.training.package.arrays import Floats
+
+_MOST_VALUES = 8
+"""The most values of a text column that are counted one by one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Join:
+    """Columns of one table, and those of another table that have the same keys."""
+
+    columns: tuple[str, ...]
+    other_columns: tuple[str, ...]
+
+    @property
+    def pairs(self) -> Pairs:
+        """Each column with its counterpart."""
+        return tuple(zip(self.columns, self.other_columns, strict=True))
+
+
+def columns_of(table: Table, names: Sequence[str]) -> list[Column]:
+    """The columns with these names."""
+    return [table.columns[name] for name in names]
+
+
+def unused_name(name: str, taken: Collection[str]) -> str:
+    """The name, with a number after it if it is taken."""
+    names = (name, *(f"{name}_{number}" for number in range(2, len(taken) + 3)))
+    return next(each for each in names if each not in taken)
+
+
+def with_lookups(table: Table, other: Table, join: Join, names: Mapping[str, str]) -> Table:
+    """The table with columns of the one matching row of another; ``names`` maps new to old."""
+    rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
+    added = {new: replace(take(other.columns[old], rows), name=new) for new, old in names.items()}
+    step = LookUp(other.steps, join.pairs, tuple(names.items()))
+    return replace(table, columns={**table.columns, **added}, steps=(*table.steps, step))
+
+
+def with_row_number(table: Table, name: str) -> Table:
+    """The table with a column that numbers its rows from 1."""
+    column = Column(name, "int", pa.array(np.arange(1, table.rows + 1)))
+    steps = (*table.steps, AddRowNumber(name))
+    return replace(table, columns={**table.columns, name: column}, steps=steps)
+
+
+def with_period_end(table: Table, name: str, start: str, period: str, zone: str) -> Table:
+    """The table with the end of the day, week, month or year that begins at the time ``start``."""
+    rows = add_period_end(pa.table({start: table.columns[start].values}), name, start, period, zone)
+    ends = Column(name, "time", rows[name].combine_chunks())
+    step = AddPeriodEnd(name, start, period, zone)
+    return replace(table, columns={**table.columns, name: ends}, steps=(*table.steps, step))
+
+
+def without_later_rows(table: Table, time: str, other: Table, other_time: str, join: Join) -> Table:
+    """The rows that are not later than their one matching row of another table."""
+    rows = matching_rows(columns_of(table, join.columns), columns_of(other, join.other_columns))
+    limits = numbers(take(other.columns[other_time], rows))
+    kept = np.flatnonzero(numbers(table.columns[time]) <= limits)
+    columns = {name: take(column, kept) for name, column in table.columns.items()}
+    step = DropLater(other.steps, join.pairs, time, other_time)
+    return replace(table, columns=columns, steps=(*table.steps, step))
+
+
+def counted_values(column: Column) -> list[str]:
+    """The values of a text column if they are few enough to be counted separately."""
+    if column.dtype != "str" or not 1 < column.distinct <= min(_MOST_VALUES, column.known // 5):
+        return []
+    return sorted(column.values.unique().drop_null().to_pylist())
+
+
+def summarised(name: str, table: Table) -> str:
+    """The column of a table from which a column of its summary is computed; "" for the count."""
+    return max((each for each in table.columns if name.startswith(f"{each}_")), key=len, default="")
+
+
+def summary(table: Table, keys: Sequence[str], names: Sequence[str]) -> Table:
+    """A table with one row for each key: the number of its rows, and totals of some columns."""
+    codes = key_codes(table, keys)
+    size = count_groups(codes)
+    has_key = codes >= 0
+    groups, first_rows = np.unique(codes[has_key], return_index=True)
+    first_rows = np.flatnonzero(has_key)[first_rows]
+    columns = {name: take(table.columns[name], first_rows) for name in keys}
+    totals: dict[str, tuple[str, ...]] = {}
+
+    def total(weights: Floats | Mask) -> pa.Array:
+        return pa.array(np.bincount(codes[has_key], weights[has_key].astype(float), size)[groups])
+
+    def add(name: str, values: pa.Array, *recipe: str) -> None:
+        name = unused_name(word(name).casefold(), columns)
+        totals[name] = recipe
+        columns[name] = Column(name, "int" if values.type == pa.int64() else "float", values)
+
+    add("count", total(has_key).cast(pa.int64()), "count")
+    for column in columns_of(table, names):
+        if is_number(column) or column.dtype == "bool":
+            values = numbers(column, largest=np.inf)  # as prepare.py adds them up
+            means = pa.array(group_means(codes, values)[groups], from_pandas=True)
+            sums = pc.if_else(means.is_valid(), total(np.nan_to_num(values)), None)
+            add(f"{column.name}_sum", sums, "sum", column.name)
+            add(f"{column.name}_mean", means, "mean", column.name)
+        for value in counted_values(column):
+            matches = np.asarray(pc.equal(column.values, value).fill_null(False))
+            counts = total(matches).cast(pa.int64())
+            add(f"{column.name}_{value}_count", counts, "count", column.name, value)
+    steps = (*table.steps, AddUp(tuple(keys), tuple(totals.items())))
+    return Table(f"{table.name}_summary", table.path, columns, {}, Format(), steps=steps)

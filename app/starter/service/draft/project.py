@@ -1,0 +1,281 @@
+"""``tondo init --data``: a project for a user's own tables."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.assumptions import HEADING
+from tondo.app.starter.service.draft.calendar_features import calendar_notes
+from tondo.app.starter.service.draft.choices import Choices, choose
+from tondo.app.starter.service.draft.column_names import find_column
+from tondo.app.starter.service.draft.coverage import coverage_notes
+from tondo.app.starter.service.draft.damaged_cells import EXPORT_IN_FULL
+from tondo.app.starter.service.draft.dominant_keys import dominant_key_notes
+from tondo.app.starter.service.draft.duplicates import without_duplicates
+from tondo.app.starter.service.draft.early_rows import mixed_zone_notes
+from tondo.app.starter.service.draft.file_names import file_name_notes
+from tondo.app.starter.service.draft.future_times import future_notes
+from tondo.app.starter.service.draft.guidance import Ask, listed, no_answer, read_guidance
+from tondo.app.starter.service.draft.key_options import with_key_options
+from tondo.app.starter.service.draft.label_options import with_blanks_as_no
+from tondo.app.starter.service.draft.open_periods import with_period_starts
+from tondo.app.starter.service.draft.outcomes import Outcome, answer_notes
+from tondo.app.starter.service.draft.overlaps import without_overlap
+from tondo.app.starter.service.draft.pending_labels import pending_label_notes
+from tondo.app.starter.service.draft.prepare_file import RAW, PrepareFile
+from tondo.app.starter.service.draft.qualifiers import qualifier_notes
+from tondo.app.starter.service.draft.restarting_ids import with_ids_per_file
+from tondo.app.starter.service.draft.revised_rows import revised_row_notes
+from tondo.app.starter.service.draft.row_counts import gap_note, incomplete_row_notes
+from tondo.app.starter.service.draft.sentinels import early_time_notes, sentinel_notes
+from tondo.app.starter.service.draft.source_text import word
+from tondo.app.starter.service.draft.tables import Table, read_tables
+from tondo.app.starter.service.draft.text_features import text_feature_notes
+from tondo.app.starter.service.draft.time_option import named_columns, read_time_options
+from tondo.app.starter.service.draft.total_rows import total_notes
+from tondo.app.starter.service.draft.unread_input import unread_file_notes
+from tondo.app.starter.service.draft.writing import files
+from tondo.app.starter.service.gitignore import write_gitignore
+from tondo.features.reading.files import data_file
+from tondo.features.reading.format import Format
+
+_ANSWERS = {
+    "probability": "The probability that {} is {}",
+    "classes": "Which {} it is",
+    "value": "The value of {}",
+}
+
+
+def draft_project(
+    folder: Path,
+    name: str,
+    data: Sequence[Path],
+    predict: str,
+    *,
+    format: Format,
+    ahead: int = 0,
+    time: str | Sequence[str] = (),
+    key: str | Sequence[str] = (),
+    link: str | Sequence[str] = (),
+    keep: str | Sequence[str] = (),
+    within: str | Sequence[str] = (),
+    ids: str | Sequence[str] = (),
+    duplicates: str | Sequence[str] = (),
+    ask: Ask = no_answer,
+    answer: str = "",
+    blank_is_no: bool = False,
+) -> list[str]:
+    """Writes the project with a copy of the data, and returns what was decided.
+
+    ``time`` names the event time or its parts, as in ``year,month``, or says with ``none`` or
+    ``TABLE=none`` that there is none.
+    ``key`` names the columns that say who or what a row is about. Each ``link`` names two columns
+    with the same keys, as in ``orders.buyer=people.id``. ``keep`` names columns or tables that look
+    like leaks but are known in advance. ``answer`` is ``classes`` or ``value``, for a label of
+    whole numbers. ``blank_is_no`` is for a label that is either a mark or blank.
+    ``within`` says where an id is unique, as in ``customer_id=store`` or ``order_id=file``. ``ids``
+    names numbers that are not quantities. ``duplicates`` is ``TABLE=drop`` or ``TABLE=keep``.
+
+    Raises BadInput or NotFound, and then writes nothing.
+    """
+    times = [text for text in _several(time) if text]
+    codes = listed(_several(ids))
+    tables = read_tables(data, format, named_columns(times), predict, codes)
+    # Before the project is written, as it may be inside a folder of the data.
+    paths = [file for table in tables for file in table.files]
+    file_notes = [*unread_file_notes(data, paths), *_idle_option_notes(format, paths, tables)]
+    main, label = find_column(tables, predict or _asked(tables, ask), "--predict")
+    predicted = main.name, label.name
+    guidance = read_guidance(
+        tables, predicted, key=_several(key), link=_several(link), keep=_several(keep), ask=ask
+    )
+    guidance = replace(guidance, answer=answer)
+    guidance = with_key_options(
+        guidance,
+        tables,
+        predicted,
+        within=_several(within),
+        ids=_several(ids),
+        duplicates=_several(duplicates),
+    )
+    originals = tables
+    tables = with_ids_per_file(tables, predicted, guidance)
+    tables = [without_overlap(t, guidance, is_main=t.name == main.name) for t in tables]
+    tables = distinct = [without_duplicates(table, guidance) for table in tables]
+    tables = [t if t.name == main.name else with_period_starts(t) for t in tables]
+    tables, timing = read_time_options(times, tables, predicted, guidance, is_forecast=ahead > 0)
+    tables = [
+        with_blanks_as_no(table, label.name, guidance, is_requested=blank_is_no)
+        if table.name == main.name
+        else table
+        for table in tables
+    ]
+    choices = choose(tables, predicted, ahead, timing, guidance)
+    _require_plain_keys(choices)
+    _require_plain_sources(choices)
+    texts = files(name, choices, question(choices.outcome))
+    prepared = [t for t, _ in choices.sources().values() if t.name in choices.prepared]
+    script = PrepareFile(prepared, originals, distinct)
+    texts |= script.files if prepared else {}
+    for path, text in texts.items():
+        (folder / path).parent.mkdir(parents=True, exist_ok=True)
+        (folder / path).write_text(text, "utf-8")
+    write_gitignore(folder, has_own_data=True)
+    (folder / "data").mkdir()
+    for table, _ in choices.sources().values():
+        if table.name in choices.prepared:
+            columns = {each.name: each.values for each in table.columns.values()}
+            pq.write_table(pa.table(columns), folder / "data" / f"{table.name}.parquet")
+        else:
+            table.copy_to(folder / "data")
+    for table in script.inputs:
+        (folder / RAW).mkdir(exist_ok=True)
+        table.copy_to(folder / RAW)
+    used = [table for table in tables if table.name not in choices.unused]
+    lines = [
+        *_decided(choices),
+        *(() if answer else answer_notes(choices.outcome)),
+        *pending_label_notes(choices),
+        *_incomplete_rows(choices),
+        *dict.fromkeys(coverage_notes(choices)),
+        *file_notes,
+        *_unread(tables),
+        *(note for t in used for note in total_notes(t)),
+        *(note for t in originals if t.name not in choices.unused for note in sentinel_notes(t)),
+        *(note for t in used for note in revised_row_notes(t, is_main=t.name == main.name)),
+        *dict.fromkeys(qualifier_notes(choices, used)),
+        *text_feature_notes(choices),
+        *dominant_key_notes(choices),
+        *(n for table, at in _event_tables(choices) for n in early_time_notes(table, at)),
+        *mixed_zone_notes([table for table, at in choices.sources().values() if at]),
+        *future_notes(choices.sources().values()),
+    ]
+    if choices.assumptions:
+        lines += [HEADING, *(f"- {text}" for text in choices.assumptions)]
+    return lines
+
+
+def _idle_option_notes(
+    format: Format, paths: Sequence[Path], tables: Sequence[Table]
+) -> Iterator[str]:
+    kinds = {data_file(path).kind for path in paths}
+    if format.sheet is not None and "workbook" not in kinds:
+        yield "--sheet has no effect, because no file is a workbook."
+    if format.encoding and not kinds & {"csv", "json"}:
+        yield "--encoding has no effect, because no file is a text file."
+    if format.dates and not any("time" in table.schema().values() for table in tables):
+        yield "--dates has no effect, because no column is read as dates."
+
+
+def _event_tables(choices: Choices) -> list[tuple[Table, str]]:
+    """The sources of events with their times. Versions may well be valid since 1900."""
+    names = {choices.main.name, *(history.table.name for history in choices.histories)}
+    return [source for name, source in choices.sources().items() if name in names]
+
+
+def _require_plain_keys(choices: Choices) -> None:
+    """Raises BadInput for floats such as 4.1E+12 that became keys, as a load refuses them."""
+    for table, _ in choices.sources().values():
+        for name, cell in table.scientific.items():
+            if table.schema().get(name) == "int":
+                raise BadInput(
+                    f"{cell}, but an id in scientific notation may have lost digits", EXPORT_IN_FULL
+                )
+
+
+def _require_plain_sources(choices: Choices) -> None:
+    for name, (table, _) in choices.sources().items():
+        if not name.isascii():
+            raise BadInput(
+                f"{name} cannot be the name of a source, which must be ASCII",
+                f"Rename {table.path} with only the letters a to z, digits and underscores.",
+            )
+
+
+def _several(option: str | Sequence[str]) -> Sequence[str]:
+    return [option] if isinstance(option, str) else option
+
+
+def _asked(tables: Sequence[Table], ask: Ask) -> str:
+    columns = [
+        name if len(tables) == 1 else f"{table.name}.{name}"
+        for table in tables
+        for name in table.columns
+    ]
+    if answer := ask("Which column should be predicted?", columns):
+        return answer
+    raise BadInput(
+        "it is not clear what to predict", f"Add --predict COLUMN: {', '.join(columns[:20])}."
+    )
+
+
+def question(outcome: Outcome) -> str:
+    """What the model answers, in a few words."""
+    happened = "true" if outcome.happened is None else outcome.happened
+    return f"{_ANSWERS[outcome.answer].format(outcome.column.name, happened)}."
+
+
+def _decided(choices: Choices) -> Iterator[str]:
+    main, outcome = choices.main, choices.outcome
+    yield f"{word(outcome.column.name)}: {question(outcome)} Learned from {main.name}."
+    if choices.time:
+        split = "" if choices.by else "; the newest rows test the model"
+        yield f"A row of {main.name} happens at {choices.time}{split}. --time names another column."
+    yield from calendar_notes(main, choices.time)
+    if choices.inputs:
+        yield f"Requests supply {', '.join(choices.inputs)}."
+    for history in choices.histories:
+        keys = " and ".join(history.columns)
+        ways = [h for h in choices.histories if h.table.name == history.table.name]
+        has_roles = sum(each.columns == history.columns for each in ways) > 1
+        role = f", as its {' and '.join(history.keys)}" if has_roles else ""
+        yield f"The platform knows what {history.table.name} had for the same {keys}{role}."
+    for facts in choices.facts:
+        known = ", ".join(facts.features) or "whether there is a row"
+        when = f", as of {facts.time}" if facts.time else ""
+        keys = " and ".join(facts.columns)
+        yield f"The platform knows {known} of each {keys} from {facts.table.name}{when}."
+    for name, changes in choices.prepared.items():
+        yield f"Prepared: data/{name}.parquet {', and '.join(changes)}."
+    if choices.prepared:
+        yield (
+            f"To prepare later data, add files with only the new rows to {RAW}/TABLE/ and run: "
+            "python prepare.py"
+        )
+    for name, why in choices.left_out.items():
+        yield f"Left out: {name}, because {why}."
+    for name, why in choices.unused.items():
+        yield f"Not used: {name}, because {why}."
+    yield from choices.notes
+
+
+def _incomplete_rows(choices: Choices) -> Iterator[str]:
+    for table, time in choices.sources().values():
+        if table.name == choices.main.name:
+            required = [choices.outcome.column.name, choices.time, *choices.by]
+            yield from incomplete_row_notes(choices.main, required, "Not learned from")
+        else:
+            yield from incomplete_row_notes(table, [time], "Not counted")
+    if choices.gap:
+        yield gap_note(choices.main.columns[choices.time], choices.outcome, choices.gap)
+
+
+def _unread(tables: Sequence[Table]) -> Iterator[str]:
+    for table in tables:
+        if not table.is_complete:
+            yield (
+                f"Only the first {table.rows:,} rows of {table.name} were examined. Check that "
+                "the keys, and any dates in model.py, also fit the others."
+            )
+        if table.zone:
+            yield f"Times of {table.name} are read as {table.zone}: see times= in definitions.py."
+        yield from table.notes
+        yield from file_name_notes(table)
+        for name, why in table.left_out.items():
+            yield f"Not read: {name} of {table.name}: {why}"

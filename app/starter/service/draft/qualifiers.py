@@ -1,0 +1,147 @@
+"""Points out columns that change the meaning of others, such as a currency, a sign or a weight."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.findings import MOSTLY, listed
+from tondo.app.starter.service.draft.ids import is_named_id
+from tondo.app.starter.service.draft.measures import is_number, key_codes, numbers
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.views import History
+
+_UNIT_NAME = re.compile(
+    r"(^|_)(currency|ccy|curr|waers|währung|moneda|devise)(_?(code|id|iso))?$|uom$|unit_of_meas"
+    r"|^((value|result|weight|qty|quantity|dose|size|duration)_)?units?$"
+)
+_UNIT = (
+    r"usd|eur|gbp|jpy|chf|cad|aud|cny|inr|brl|sek|nok|dkk|pln|mxn|krw|\p{Sc}"
+    r"|kg|mg|lbs?|oz|km|mi|miles|ml|cm|mm|ft|[km]wh|°[cf]|celsius|fahrenheit|cents|dollars"
+)
+_DIRECTIONS = (
+    ("debit|dr|dbit", "credit|cr|crdt"),
+    ("in|inflow|income|deposit|receipt", "out|outflow|expense|withdrawal|issue"),
+    ("buy", "sell"),
+    ("sale|purchase|charge|payment|invoice", "refund|return|chargeback|reversal|credit.?note"),
+)
+_VOID = "cancell?ed|void(ed)?|failed|declined|reversed|deleted|draft"
+_ZONE_NAME = re.compile(r"(^|_)(time_?zone|tz|tzone|(utc|gmt|tz)_offset)(_|$)")
+_ZONE = r"(africa|america|asia|australia|europe|pacific|us)/[\w/]+"
+_WEIGHT_NAME = re.compile(
+    r"freq|n_(rows|cases|obs|records)|(sample|sampling|survey|case|row)_?(weight|wt)s?|fnlwgt"
+)
+_CENSORED_NAME = re.compile(r"(is_)?(cens|censor|censored|event|observed|dead|death|status)")
+_SURVIVAL_NAME = re.compile(r"f?u?time|.*surviv.*|(time|days|months)_to_.*")
+_FUTURE_NAME = re.compile(r"(^|_)(next|future|following|subsequent)(_|$)")
+_DATED_NAME = re.compile(r"(?<!\d)((?:19|20)\d\d)(?:\d\d)?(?!\d)")
+_MOST_VALUES, _FEWEST_STEPS = 200, 50
+
+
+def qualifier_notes(choices: Choices, tables: Sequence[Table]) -> Iterator[str]:
+    """Warnings about the ``tables`` that the project reads."""
+    main, label = choices.main, choices.outcome.column
+    for table in tables:
+        is_main = table.name == main.name
+        amounts = [n for n, c in table.columns.items() if _is_quantity(c)]
+        for name, column in table.columns.items():
+            if 1 < column.distinct <= _MOST_VALUES and not (is_main and name == label.name):
+                yield from _zone_notes(table, column, tables)
+                if amounts and name not in amounts and column.is_key:
+                    yield from _amount_notes(table, column, is_main=is_main)
+    yield from _row_notes(main, label)
+    yield from _future_name_notes(choices)
+    for history in choices.histories:
+        if history.table.name != main.name:
+            yield from _counter_notes(history)
+
+
+def _is_quantity(column: Column) -> bool:
+    return is_number(column) and column.distinct > 2 and not is_named_id(column)
+
+
+def _matching(column: Column, pattern: str) -> list[str]:
+    if column.dtype != "str":
+        return []
+    texts = column.values.drop_null().unique()
+    return list(texts.filter(pc.match_substring_regex(texts, f"(?i)^({pattern})$")).to_pylist())
+
+
+def _amount_notes(table: Table, column: Column, *, is_main: bool) -> Iterator[str]:
+    start = f"Check: the numbers of {table.name} are used as they are, whatever its {column.name}"
+    is_named = _UNIT_NAME.search(column.name) and (column.dtype == "str" or is_named_id(column))
+    if is_named or len(_matching(column, _UNIT)) >= max(2, column.distinct / 2):
+        values = [str(value) for value in column.values.drop_null().unique().to_pylist()]
+        yield (
+            f"{start} is ({listed(values)}). If that is their unit, sums, means and scores mix "
+            "units: convert them to one, and run init again."
+        )
+    if is_main:  # the model sees the kind of its own row
+        return
+    for patterns in _DIRECTIONS:
+        plus, minus = (_matching(column, pattern) for pattern in patterns)
+        if plus and minus:
+            yield f"{start} is. For net sums, {plus[0]!r} and {minus[0]!r} need opposite signs."
+    if void := _matching(column, _VOID):
+        yield f"{start} is. To leave out the {void[0]!r} rows, remove them from the file."
+
+
+def _zone_notes(table: Table, column: Column, tables: Sequence[Table]) -> Iterator[str]:
+    is_zone = _ZONE_NAME.search(column.name) or _matching(column, _ZONE)[1:]
+    if is_zone and any("time" in each.schema().values() for each in tables):
+        yield (
+            f"Check: {table.name}.{column.name} seems to be a time zone, but times and calendar "
+            "features use one zone for all rows. If times are local, write them with their offset."
+        )
+
+
+def _row_notes(main: Table, label: Column) -> Iterator[str]:
+    """Warnings if a row may stand for several, or its label may be only a lower bound."""
+    for name, column in main.columns.items():
+        if name != label.name and is_number(column) and _WEIGHT_NAME.fullmatch(name):
+            yield (
+                f"Check: {name} may say how many cases a row stands for, but each row counts once "
+                "in training and in the score."
+            )
+        is_mark = _CENSORED_NAME.fullmatch(name) and 1 < column.distinct <= 3
+        if is_mark and _is_quantity(label) and _SURVIVAL_NAME.fullmatch(label.name):
+            yield (
+                f"Check: if {name} says whether {label.name} is censored, predictions are too low: "
+                "all its values are learned as final."
+            )
+
+
+def _future_name_notes(choices: Choices) -> Iterator[str]:
+    """A warning for names such as next_visit, or sales_2026 with rows from before its end."""
+    if not choices.time:
+        return
+    first = choices.main.columns[choices.time].times.min().astype("M8[us]").astype("M8[Y]")
+    names = [
+        name
+        for name in (*choices.inputs, *(n for facts in choices.facts for n in facts.features))
+        if _FUTURE_NAME.search(name) or max(_DATED_NAME.findall(name), default="") >= str(first)
+    ]
+    if names:
+        yield (
+            f"Check: by name, {listed(names)} may describe a time after {choices.time}. If so, "
+            "the score is too high: remove such features from definitions.py."
+        )
+
+
+def _counter_notes(history: History) -> Iterator[str]:
+    table = history.table
+    codes = key_codes(table, history.keys)
+    order = np.lexsort((numbers(table.columns[history.time]), codes))
+    is_same_key = np.diff(codes[order]) == 0
+    for name in history.numbers:
+        steps = np.diff(numbers(table.columns[name])[order])[is_same_key]
+        rises, falls = (steps > 0).sum(), (steps < 0).sum()
+        if rises >= max(_FEWEST_STEPS, 20 * falls, (1 - MOSTLY) * len(steps)):
+            yield (
+                f"Check: {table.name}.{name} seems to be a running total, so its sum is not the "
+                "amount of a period. For that, add its increase to the file."
+            )

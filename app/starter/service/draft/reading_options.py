@@ -1,0 +1,34 @@
+"""Writes the arguments of a ``Source`` that say how its files are read."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any
+
+from tondo.app.starter.service.draft.tables import Table
+
+_WIDTH = 92
+
+
+def reading_options(table: Table) -> list[str]:
+    """The arguments as Python source, such as ``times="UTC"``, to be indented by four spaces."""
+    options = []
+    for name, value in table.format.given().items():
+        text = f"{name}={_source(value)}"
+        if len(text) > _WIDTH and isinstance(value, Mapping):
+            lines = "".join(f"        {_source(k)}: {_source(v)},\n" for k, v in value.items())
+            text = f"{name}={{\n{lines}    }}"
+        options.append(text)
+    return options
+
+
+def _source(value: Any) -> str:
+    if isinstance(value, Mapping):
+        return f"{{{', '.join(f'{_source(k)}: {_source(v)}' for k, v in value.items())}}}"
+    if isinstance(value, tuple):
+        return f"[{', '.join(map(_source, value))}]"
+    if value is None:
+        return "None"
+    # Spellings often differ only in characters that cannot be seen.
+    return json.dumps(value, ensure_ascii=False) if value.isprintable() else repr(value)

@@ -1,0 +1,63 @@
+"""Points out linked tables whose regular times may be the starts of periods that they sum up."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import Ints
+from tondo.app.starter.service.draft.tables import Column
+from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
+
+_UNITS = {"day": DAY, "hour": HOUR, "minute": MINUTE, "second": SECOND}
+_DAYS = {"": 0, "day": 1, "week": 7, "month": 31, "quarter": 92, "year": 366}
+_GRIDS = {"hours": HOUR, **{f"{n} minutes": n * MINUTE for n in (30, 15, 10, 5)}, "minutes": MINUTE}
+_FEWEST_TIMES = 3
+_RARE, _MOST = 0.1, 0.8
+_TOLERANCE = 0.2
+"""How much periods may differ in length, as those between first business days do."""
+
+
+def regular_time_note(table: str, stamps: Column, predictions: Column, period: str) -> str:
+    """A warning if the stamps are further apart than ``period``, by which rows are delayed."""
+    starts = _without_strays(stamps.times)
+    if len(starts) < _FEWEST_TIMES:
+        return ""
+    gaps, delay = np.diff(starts), _DAYS[period] * DAY
+    spacing = float(np.median(gaps))
+    is_regular = (np.abs(gaps - spacing) <= _TOLERANCE * spacing).mean() >= _MOST
+    if not is_regular or spacing < max(SECOND, (1 + _TOLERANCE) * delay):
+        return "" if period else _rounding_note(table, stamps, predictions)
+    ages = predictions.times - starts[np.searchsorted(starts, predictions.times, "right") - 1]
+    if not ((ages > delay) & (ages < spacing)).any():
+        return ""  # no prediction sees a row in the course of its period
+    unit, size = next((name, size) for name, size in _UNITS.items() if spacing >= size)
+    count = round(spacing / size)
+    length = unit if count == 1 else f"{count} {unit}s"
+    return (
+        f"Check: {table} has rows about every {length}. If a row sums up the period that starts "
+        f"at its {stamps.name}, the model sees the future and the score is too high: store the "
+        f"start of the next period in {stamps.name}, and run init again."
+    )
+
+
+def _rounding_note(table: str, stamps: Column, predictions: Column) -> str:
+    """A warning for times on a grid, however few of its periods have a row."""
+    for length, size in _GRIDS.items():
+        offsets, counts = np.unique(stamps.times % size, return_counts=True)
+        if counts.max() >= max(_FEWEST_TIMES, _MOST * len(stamps.times)):
+            if (predictions.times % size == offsets[counts.argmax()]).mean() >= _MOST:
+                return ""
+            return (
+                f"Check: {table}.{stamps.name} is rounded to {length}. If it is rounded down, "
+                "the model sees the future and the score is too high: store the start of the next "
+                f"period in {stamps.name}, and run init again."
+            )
+    return ""
+
+
+def _without_strays(times: Ints) -> Ints:
+    """The sorted, distinct times, except those with far fewer rows than is usual."""
+    if not len(times):
+        return times
+    distinct, counts = np.unique(times, return_counts=True)
+    return np.asarray(distinct[counts > _RARE * np.median(np.repeat(counts, counts))])

@@ -1,0 +1,739 @@
+"""Decides what a model may read from each linked table, without seeing the future."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.completions import OpenRows, completion_times
+from tondo.app.starter.service.draft.early_rows import recent_row_note
+from tondo.app.starter.service.draft.event_times import (
+    Validity,
+    companions,
+    find_validity,
+    is_creation_time,
+    is_end_of_validity,
+    is_latest,
+    is_update_time,
+    is_validity_time,
+    later_share,
+    latest_flags,
+    often_later,
+)
+from tondo.app.starter.service.draft.ids import is_category
+from tondo.app.starter.service.draft.key_names import is_own_key
+from tondo.app.starter.service.draft.key_values import screen_key_values
+from tondo.app.starter.service.draft.leaks import GroupOutcomes
+from tondo.app.starter.service.draft.lifetime_totals import LifetimeTotals
+from tondo.app.starter.service.draft.measures import (
+    Ints,
+    Mask,
+    correlation,
+    count_groups,
+    is_number,
+    is_unique,
+    key_codes,
+    matching_rows,
+    numbers,
+    shared_codes,
+    take,
+)
+from tondo.app.starter.service.draft.past import Past
+from tondo.app.starter.service.draft.preparing import (
+    Join,
+    columns_of,
+    counted_values,
+    summarised,
+    summary,
+    unused_name,
+    with_period_end,
+    without_later_rows,
+)
+from tondo.app.starter.service.draft.regular_times import regular_time_note
+from tondo.app.starter.service.draft.routes import TOO_LARGE, Routes, time_of_events
+from tondo.app.starter.service.draft.screening import Screening
+from tondo.app.starter.service.draft.snapshots import (
+    changes_with_outcome,
+    has_some_dates,
+    stamped_period,
+)
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.time_option import TimeChoice
+from tondo.app.starter.service.draft.time_parts import is_calendar_part
+from tondo.app.starter.service.draft.version_conflicts import expiry_note, version_conflict_notes
+from tondo.app.starter.service.draft.views import Facts, History, fitting_windows, usual_window
+from tondo.features.clock import SystemClock
+from tondo.features.durations import DAY
+from tondo.training.leaks import TOO_GOOD
+
+_FEW, _NEARLY_ALL = 0.02, 0.98
+_MOST_AGGREGATED, _MOST_ENTITIES = 12, 4
+_ENOUGH = 20
+"""If this many rows of a class are expected and hardly any occurs, that is no accident."""
+_AS_GOOD_AS_THE_OUTCOME = 0.999
+_TOTAL = re.compile(
+    r"lifetime|cumul|total|to_date|so_far"
+    r"|(^|_)(c?ltv|clv|ytd|sum|count|cnt|num|n|avg|average|mean|spent|spend|revenue|balance)(_|$)"
+)
+
+
+class _Unusable(Exception):
+    """A table cannot be used by way of a join; the message says why."""
+
+
+class Related:
+    """The views of the linked tables, and the reasons why the others have none.
+
+    ``looked_up`` has the value of each fact for the rows of the evidence. Raises BadInput if a
+    table would count in full although it may have a time.
+    """
+
+    def __init__(
+        self,
+        main: Table,
+        times: TimeChoice,
+        routes: Routes,
+        screening: Screening,
+        totals: LifetimeTotals,
+    ) -> None:
+        time, self._times, self._totals = times.column, times, totals
+        self.histories: list[History] = []
+        self.facts: list[Facts] = []
+        self.looked_up: dict[tuple[int, str], Column] = {}
+        self._main, self._time, self._routes, self._screening = main, time, routes, screening
+        self._evidence = screening.evidence
+        self._summaries: dict[tuple[str, tuple[str, ...]], Table] = {}
+        rows = self._evidence.rows
+        self._moments = (
+            numbers(take(main.columns[time], rows)) if time else np.full(len(rows), np.inf)
+        )
+        for name, joins in routes.joins.items():
+            reasons = {}
+            for join in joins:
+                try:
+                    self._add(routes.tables[name], join)
+                except _Unusable as reason:
+                    reasons[join] = str(reason)
+            if reasons.keys() == set(joins):
+                routes.unused[name] = reasons[joins[0]]
+                continue
+            for join, why in reasons.items():
+                keys = " and ".join(join.columns)
+                screening.note(f"The rows of {name} with the same {keys} are not read, as {why}.")
+        for name in routes.added_up:
+            if routes.merged[name] not in routes.unused:
+                self._require_certain_time(name)
+
+    def with_own_sources(self, all_facts: Sequence[Facts]) -> Iterator[Facts]:
+        """The facts, from a copy without an event time if their table's would hide them.
+
+        A table that also has a history has an event time, and a view only sees earlier rows. But
+        a row of the same moment, such as the rental that is being paid, is known.
+        """
+        views: list[History | Facts] = [*self.histories, *all_facts]
+        timed = {view.table.name: view for view in views if view.time}
+        copies: dict[str, Table] = {}
+        for facts in all_facts:
+            table, join = facts.table, Join(facts.columns, facts.keys)
+            if facts.time or table.name not in timed:
+                yield facts
+                continue
+            source, time = timed[table.name].table, timed[table.name].time
+            is_listed = self._matches(table, join) >= 0
+            is_hidden = is_listed & (self._past(source, join, time).count() == 0)
+            if is_hidden.sum() <= _FEW * is_listed.sum():
+                yield facts
+            elif table.is_complete:
+                copies[table.name] = copies.get(table.name) or self._timeless_copy(table, time)
+                yield replace(facts, table=copies[table.name])
+            else:
+                why = f"{time} is not before {self._time}, and {TOO_LARGE}"
+                for name in facts.features:
+                    self._screening.leave_out(table.name, name, why)
+
+    def _timeless_copy(self, table: Table, time: str) -> Table:
+        routes = self._routes
+        name = unused_name(f"{table.name}_details", routes.tables)
+        routes.tables[name] = replace(table, name=name)
+        for column in table.columns:
+            origin = table.name, column
+            routes.origins[name, column] = routes.origins.get(origin, origin)
+        routes.changes[name] = [
+            f"is a copy of {table.name} without an event time, because {time} is often not "
+            f"before {self._time}",
+            *routes.changes.get(table.name, ()),
+        ]
+        return routes.tables[name]
+
+    def _add(self, table: Table, join: Join) -> None:
+        time = time_of_events(table)
+        if not is_unique(table, join.other_columns):
+            screen_key_values(table, join.other_columns, self._screening)
+        if validity := find_validity(table, join.other_columns):
+            self._add_versions(table, join, validity)
+            return
+        if self._time and time and not _has_own_key(table, join.other_columns):
+            self._screen_open_rows(table, join, time)
+        if is_unique(table, join.other_columns):
+            self._add_row(table, join, time)
+        elif repeats := _accidental_repeats(table, join.other_columns, time):
+            self._screening.note(
+                f"{table.name} should have one row for each {join.other_columns[0]}, but "
+                f"{repeats:,} rows repeat one. Where they differ, the model reads only one: "
+                "keep the right one in the file."
+            )
+            self._add_row(table, join, time)
+        elif is_end_of_validity(time):
+            raise _Unusable(f"its rows have {time}, but no start. Add a column such as valid_from")
+        elif time:
+            self._add_events(table, join, time)
+        else:
+            self._add_summary(table, join)
+            self._require_certain_time(table.name)
+
+    def _screen_open_rows(self, table: Table, join: Join, time: str) -> None:
+        """Leaves out the values that seem to be written when an event ends."""
+        keys = columns_of(table, join.other_columns)
+        for end in completion_times(table, time):
+            rows = OpenRows(self._keys(join), self._moments, table, keys, (time, end))
+            for column in columns_of(table, self._routes.values(table.name)):
+                if why := rows.leak(column, self._evidence.outcomes):
+                    self._screening.suspect(table.name, column.name, why)
+
+    def _require_certain_time(self, name: str) -> None:
+        if self._time:
+            self._times.require_certain(self._routes.tables[name], is_main=False)
+
+    def _keys(self, join: Join) -> list[Column]:
+        """The keys of the rows of the evidence."""
+        return [take(each, self._evidence.rows) for each in columns_of(self._main, join.columns)]
+
+    def _past(self, table: Table, join: Join, time: str) -> Past:
+        events = columns_of(table, join.other_columns)
+        return Past(self._keys(join), self._moments, events, table.columns[time])
+
+    def _matches(self, table: Table, join: Join) -> Ints:
+        """For each row of the evidence, its row in the table, or -1."""
+        return matching_rows(self._keys(join), columns_of(table, join.other_columns))
+
+    def _later_share(self, times: Column) -> float:
+        """The share of looked-up times that are after the time of their row."""
+        if not self._time:
+            return 0.0
+        return later_share(times, take(self._main.columns[self._time], self._evidence.rows))
+
+    def _add_row(self, table: Table, join: Join, time: str) -> None:
+        """A table with one row for each key: a description, or an event such as a delivery."""
+        rows = self._matches(table, join)
+        is_own = is_unique(self._main, join.columns)
+        if is_own and not time:  # it may be a later event
+            self._require_certain_time(table.name)
+        usual, time = time, self._time_of_row(table, join, time)
+        if is_own and self._is_simultaneous(table, join, time):
+            self._require_written_before(table, join, time)
+        elif is_own and self._time and not time:
+            for name, why in self._values_after_outcome(table, join):
+                why = f"{why}, so it seems to be written afterwards"
+                self._screening.suspect(table.name, name, why)
+        times = [c for c in table.columns.values() if c.dtype == "time" and c.known]
+        late = {c.name: self._later_share(take(c, rows)) for c in times}
+        if not time or late[time] <= _FEW or is_update_time(time):
+            for name in (n for n in late if is_update_time(n) or n == usual):
+                if late[name] > _FEW:
+                    self._screening.note(
+                        f"Check: {table.name} has only current values, and its {name} is later "
+                        f"than {self._time} in {late[name]:.0%} of the rows. If values have "
+                        "changed since, the score is too high."
+                    )
+            time = ""
+        else:
+            del late[time]
+            if is_own:
+                table, time = self._known_at_period_end(table, join, time)
+            rows = self._past(table, join, time).latest()
+            self._require_earlier(rows >= 0, table, join, time)
+            if not is_own:
+                self._require_not_final(rows >= 0, table, time)
+        reasons = {n: often_later(n, self._time) for n in late if late[n] > _FEW}
+        for later in [*reasons]:
+            flags = companions(table, table.columns[later])
+            for name in (name for name in flags if name not in (time, *join.other_columns)):
+                why = f"it tells whether there is a {later}, which is often later than {self._time}"
+                reasons.setdefault(name, why)
+            if is_latest(later):
+                event = later.rpartition("_")[0]
+                for name in (n for n in table.columns if "_" in event and n.startswith(event)):
+                    reasons.setdefault(name, f"it changes with {later}")
+        self._add_facts(table, join, time, rows, reasons)
+        if not time:
+            self._note_totals(self.facts[-1])
+
+    def _time_of_row(self, table: Table, join: Join, time: str) -> str:
+        """The first of ``time`` and the table's other times that says since when a row exists."""
+        if not (self._time and time and self._is_attribute(table, join, time)):
+            return time
+        others = {name: column for name, column in table.columns.items() if name != time}
+        return self._time_of_row(table, join, time_of_events(replace(table, columns=others)))
+
+    def _is_attribute(self, table: Table, join: Join, time: str) -> bool:
+        """Whether a time was written into a row that already existed.
+
+        Hiding the row until then would tell the model that something is still to come.
+        """
+        main, column = self._main, table.columns[time]
+        is_late = self._later_share(take(column, self._matches(table, join))) > _FEW
+        if is_late and is_latest(time):
+            return True
+        if is_unique(main, join.columns):
+            return False
+        # An entity exists before the rows that refer to it.
+        if is_late and _has_own_key(table, join.other_columns) and not is_creation_time(time):
+            return True
+        keys, referring = columns_of(table, join.other_columns), columns_of(main, join.columns)
+        rows = Past(keys, numbers(column), referring, main.columns[self._time])
+        latest = rows.count(-DAY, DAY)
+        is_last = (latest > 0) & (rows.count(DAY, np.inf) == 0)
+        has_several_days = rows.count(end=np.inf) > latest
+        return bool(is_last[has_several_days].sum() > 0.8 * has_several_days.sum())
+
+    def _require_not_final(self, has_happened: Mask, table: Table, time: str) -> None:
+        """Rejects a table whose time ends a class, as that of a customer's last return does."""
+        outcome = self._evidence.outcome
+        if outcome.answer == "value":
+            return
+        classes = self._evidence.outcomes
+        if outcome.answer == "probability":
+            classes = np.column_stack([classes[:, 0], 1 - classes[:, 0]])
+        expected = classes.mean(axis=0) * has_happened.sum()
+        if ((expected >= _ENOUGH) & (classes[has_happened].sum(axis=0) <= _FEW * expected)).any():
+            self._require_kept(
+                table,
+                f"one value of {outcome.column.name} hardly occurs after its {time}, so that time "
+                "seems to be set afterwards",
+            )
+
+    def _is_simultaneous(self, table: Table, join: Join, time: str) -> bool:
+        """Whether most rows have the time, or only the date, of the row that they belong to."""
+        if not (self._time and time):
+            return False
+        has_dates = stamped_period(table.columns[time], table.format.zone or "UTC")
+        past = self._past(table, join, time)
+        same = past.count(-DAY + 1 if has_dates else 0, 1)
+        return bool(same.sum() > 0.5 * past.count(end=np.inf).sum())
+
+    def _values_after_outcome(self, table: Table, join: Join) -> Iterator[tuple[str, str]]:
+        """The running values that include the outcome, with the reasons.
+
+        Each row of the table must belong to one row of the main table.
+        """
+        main, routes, keys = self._main, self._routes, columns_of(table, join.other_columns)
+        owners = matching_rows(keys, columns_of(main, join.columns))
+        times = numbers(take(main.columns[self._time], owners))
+        entities = [c for n, c in table.columns.items() if routes.is_id(table.name, n)]
+        entities += [take(c, owners) for n, c in main.columns.items() if routes.is_id(main.name, n)]
+        entities = [each for each in entities if each.distinct <= each.known / 3][:_MOST_ENTITIES]
+        # A match has a row for each team, so both the first and the last row are tried.
+        backward = np.arange(table.rows)[::-1]
+        first = matching_rows(self._keys(join), [take(key, backward) for key in keys])
+        ends = [self._matches(table, join)]
+        if not is_unique(table, join.other_columns):
+            ends.append(np.where(first < 0, -1, backward[first]))
+        for column in filter(is_number, columns_of(table, routes.values(table.name))):
+            for entity, rows in itertools.product(entities, ends):
+                if changes_with_outcome(column, entity, times, rows, self._evidence):
+                    yield (
+                        column.name,
+                        (
+                            f"the change in {column.name} since the previous row with the same "
+                            f"{entity.name} follows {self._evidence.outcome.column.name}"
+                        ),
+                    )
+                    break
+
+    def _require_written_before(self, table: Table, join: Join, time: str) -> None:
+        """Rejects rows with the time of their event that describe the state after it."""
+        for name, why in self._values_after_outcome(table, join):
+            if self._screening.keeps(table.name, name):
+                continue
+            why = f"its rows seem to be written after their {self._time}: {why}"
+            self._require_kept(table, why)
+            return
+        self._screening.note(
+            f"Check: rows of {table.name} count as known at {self._time}, as their {time} is not "
+            "later. If they describe the state afterwards, the score is too high."
+        )
+
+    def _note_totals(self, facts: Facts) -> None:
+        """A total as of the export may include the very row whose outcome is predicted."""
+        table, screening = facts.table, self._screening
+        totals = [
+            screening.label(table.name, name)
+            for name in facts.features
+            if is_number(table.columns[name]) and not screening.keeps(table.name, name)
+            if _TOTAL.search(screening.label(table.name, name).rpartition(".")[2])
+        ]
+        if totals:
+            screening.note(
+                f"Check: {table.name} has only today's values, and these look like totals: "
+                f"{', '.join(totals)}. If they include the outcome or later rows of "
+                f"{self._main.name}, the score is too high: remove them from definitions.py."
+            )
+
+    def _add_versions(self, table: Table, join: Join, validity: Validity) -> None:
+        rows = self._past(table, join, validity.start).latest()
+        self._require_earlier(rows >= 0, table, join, validity.start)
+        revealing = [name for name in validity.revealing if name not in join.other_columns]
+        reasons = dict.fromkeys(revealing, "it is only known when the period has ended")
+        for name, column in table.columns.items():
+            if name in reasons and column.dtype != "time":
+                reasons[name] = (
+                    "it shows whether the period has ended. If it is known from its start, add "
+                    f"--keep {self._screening.label(table.name, name)}"
+                )
+            if column.dtype == "time" and self._later_share(take(column, rows)) > _FEW:
+                reasons.setdefault(name, often_later(name, self._time))
+        self._add_facts(table, join, validity.start, rows, reasons)
+        for note in version_conflict_notes(table, join.other_columns, validity):
+            self._screening.note(note)
+        ends = numbers(take(table.columns[validity.end], rows))
+        moments = self._moments if self._time else SystemClock().now()
+        self._screening.note(expiry_note(table.name, validity.end, moments - ends))
+        self._note_missing_time(table)
+
+    def _add_summary(self, table: Table, join: Join, time: str = "") -> None:
+        """With a ``time``, rows count unless they are later than the row that they belong to."""
+        if not table.is_complete:
+            raise _Unusable(TOO_LARGE)
+        keys = join.other_columns
+        names = self._without_factors(table, join, self._routes.values(table.name))
+        counted = table
+        if time:
+            upward = Join(keys, join.columns)
+            counted = without_later_rows(table, time, self._main, self._time, upward)
+        totals = summary(counted, keys, names)
+        earlier = self._summaries.get((table.name, keys))  # for another link to the same key
+        totals = earlier or replace(totals, name=unused_name(totals.name, self._routes.tables))
+        self._summaries[table.name, keys] = totals
+        self._routes.tables[totals.name] = totals
+        for name in totals.columns:
+            origin = table.name, summarised(name, table)
+            self._routes.origins[totals.name, name] = self._routes.origins.get(origin, origin)
+        self._add_facts(totals, join, "", self._matches(totals, join), {}, source=table)
+        self._routes.merged[table.name] = totals.name
+        change = f"adds up the rows of {table.name} for each {' and '.join(keys)}"
+        self._routes.changes[totals.name] = [change]
+
+    def _without_factors(self, table: Table, join: Join, names: Sequence[str]) -> list[str]:
+        """The columns without two whose product adds up to the outcome, as in an invoice."""
+        evidence = self._evidence
+        if evidence.outcome.answer != "value":
+            return list(names)
+        ours, theirs = shared_codes(self._keys(join), columns_of(table, join.other_columns))
+        factors = [c for c in columns_of(table, names) if is_number(c)][:_MOST_AGGREGATED]
+        values = {column.name: np.nan_to_num(numbers(column)) for column in factors}
+        for a, b in itertools.combinations(values, 2):
+            totals = np.bincount(theirs + 1, values[a] * values[b], count_groups(ours) + 1)
+            fit = correlation(np.where(ours < 0, np.nan, totals[ours + 1]), evidence.outcomes[:, 0])
+            if fit > _AS_GOOD_AS_THE_OUTCOME:
+                why = f"the sum of {a} times {b} determines {evidence.outcome.column.name}"
+                leaks = [each for each in (a, b) if self._screening.suspect(table.name, each, why)]
+                return [name for name in names if name not in leaks]
+        return list(names)
+
+    def _add_facts(
+        self,
+        table: Table,
+        join: Join,
+        time: str,
+        rows: Ints,
+        reasons: Mapping[str, str],
+        source: Table | None = None,
+    ) -> None:
+        """Adds the columns that are safe, as they are in ``rows`` for the rows of the evidence.
+
+        ``reasons`` rule out some columns. ``source`` is the table that ``table`` summarises.
+        """
+        screening, is_listed = self._screening, rows >= 0
+        if not is_listed.any():
+            raise _Unusable(_no_match(join))
+        self._require_harmless(is_listed, source or table)
+        if not (time or source) and self._evidence.implies_outcome(~is_listed):
+            name = self._evidence.outcome.column.name  # as when former customers are deleted
+            self._require_kept(table, f"nearly all rows that it lacks have one value of {name}")
+        names = [
+            n for n, c in table.columns.items() if c.known and n not in (*join.other_columns, time)
+        ]
+        for name in [*names]:
+            if not take(table.columns[name], rows).known:
+                why = f"it is empty for all rows of {self._main.name}"
+            elif table.columns[name].dtype == "time" and not self._time:
+                why = f"{self._main.name} has no time to compare it with"
+            else:
+                continue
+            names.remove(name)
+            if not (source or is_update_time(name)):
+                screening.leave_out(table.name, name, why)
+        kept = {name for name in names if screening.keeps(table.name, name)}
+        ids = {n for n in names if not (source or n in kept) and self._routes.is_id(table.name, n)}
+        for name in (name for name in reasons if name not in kept):
+            screening.leave_out(table.name, name, reasons[name])
+        candidates = [
+            name
+            for name in names
+            if name not in kept and name not in reasons
+            if screening.label(table.name, name) not in screening.suspects
+            if self._describes(table.columns[name], is_id=name in ids)
+        ]
+        safe = kept | set(self._without_leaks(table, join, rows, candidates))
+        # If one total of a column is a leak, its other totals are left out with it.
+        safe -= {n for n in safe - kept if screening.label(table.name, n) in screening.suspects}
+        values = {name: take(table.columns[name], rows) for name in names if name in safe}
+        if not values and is_listed.mean() > _NEARLY_ALL:
+            raise _Unusable("it has only keys, names, constants and columns that were left out")
+        categories = [name for name in values if name in ids and values[name].dtype == "int"]
+        self.looked_up |= {(len(self.facts), n): c for n, c in values.items() if n not in ids}
+        self.facts.append(
+            Facts(join.other_columns, join.columns, table, time, [*values], categories)
+        )
+        if not time:
+            name = screening.origin(table.name, join.other_columns[0])[0]
+            screening.note(self._evidence.presence_warning(name, is_listed))
+        if is_listed.mean() < _NEARLY_ALL and not source and table.is_complete:
+            screening.note(
+                f"{table.name} has a row for {is_listed.mean():.0%} of the labeled rows of "
+                f"{self._main.name}; for the others, its features are empty."
+            )
+
+    def _describes(self, column: Column, *, is_id: bool) -> bool:
+        """Whether a column can say something about an entity other than which one it is."""
+        if "<" in column.dtype:
+            return False
+        if column.dtype == "time":  # its age, which needs a time to count from
+            return bool(self._time) and not is_update_time(column.name)
+        if column.dtype == "str" and column.distinct > max(10, column.known // 2):
+            return False
+        is_constant = column.distinct < 2 and not column.values.null_count
+        return not is_constant and (not is_id or is_category(column))
+
+    def _without_leaks(
+        self, table: Table, join: Join, rows: Ints, names: Sequence[str]
+    ) -> Iterator[str]:
+        keys = columns_of(self._main, join.columns)
+        groups = GroupOutcomes(self._evidence.outcome, keys)
+        all_rows = matching_rows(keys, columns_of(table, join.other_columns))
+        limit = self._limit(is_earlier=not is_unique(self._main, join.columns))
+        for column in columns_of(table, names):
+            values = take(column, rows)
+            why = self._evidence.leak(values, limit=limit)
+            if not why and groups.can_tell and groups.include(take(column, all_rows)):
+                why = self._screening.computed_from_outcome(join.columns)
+            if not why and is_unique(table, join.other_columns):
+                why = self._totals.reason(join.columns, take(column, all_rows))
+            if not why:
+                label = self._screening.label(table.name, column.name)
+                self._screening.warn(
+                    table.name, column.name, self._evidence.warning(replace(values, name=label))
+                )
+                if self._time and is_unique(table, join.other_columns):
+                    current = replace(take(column, all_rows), name=label)
+                    self._screening.warn(
+                        table.name,
+                        column.name,
+                        self._totals.end_rows(join.columns).warning(current),
+                    )
+            if not (why and self._screening.suspect(table.name, column.name, why)):
+                yield column.name
+
+    def _limit(self, *, is_earlier: bool) -> float:
+        """A list price or an earlier reading may honestly explain nearly all of a quantity."""
+        is_quantity = self._evidence.outcome.answer == "value"
+        return _AS_GOOD_AS_THE_OUTCOME if is_earlier and is_quantity else TOO_GOOD
+
+    def _add_events(self, table: Table, join: Join, time: str) -> None:
+        past, keys = self._past(table, join, time), join.other_columns
+        is_own = bool(self._time) and is_unique(self._main, join.columns)
+        has_same_time = past.count(0, 1).sum() > 0.5 * past.count(end=np.inf).sum()
+        # With only dates, it takes rows for nearly every one to tell parts from consequences.
+        is_usual = (past.count(-DAY + 1, 1) > 0).mean() > 0.9
+        if is_own and (has_same_time or (is_usual and self._is_simultaneous(table, join, time))):
+            # Rows of the same moment are parts of the row itself, such as the lines of an order.
+            self._require_written_before(table, join, time)
+            self._add_summary(table, join, time)
+            return
+        table, time = self._known_at_period_end(table, join, time)
+        past = self._past(table, join, time)
+        self._require_earlier(past.count() > 0, table, join, time)
+        if not self._time:
+            self._require_harmless(past.count() > 0, table)
+        limit = self._limit(is_earlier=bool(self._time))
+        if (share := self._evidence.explained(past.count())) > limit:
+            self._require_kept(table, f"the number of its rows explains {share:.0%} of the outcome")
+        chosen = self._aggregated(table, latest_flags(table, keys, time), past, limit)
+        if self._time:
+            self._screening.note(recent_row_note(table.name, chosen, past, self._evidence))
+        self.histories.append(
+            History(
+                keys,
+                join.columns,
+                table,
+                time,
+                windows=self._windows(table, join, time),
+                numbers=[column.name for column in chosen if column.dtype != "str"],
+                categories={c.name: counted_values(c) for c in chosen if c.dtype == "str"},
+            )
+        )
+        self._note_missing_time(table)
+
+    def _aggregated(
+        self, table: Table, flags: Sequence[str], past: Past, limit: float
+    ) -> list[Column]:
+        """The columns of events whose past says most about the outcome, without leaks."""
+        shares = {}
+        for column in columns_of(table, self._routes.values(table.name)):
+            if self._screening.label(table.name, column.name) in self._screening.suspects:
+                continue
+            if is_calendar_part(column.name) and not self._screening.keeps(table.name, column.name):
+                hint = f"If it is a quantity, add --keep {table.name}.{column.name}"
+                self._screening.leave_out(table.name, column.name, f"it is part of a date. {hint}")
+                continue
+            why = "it marks the newest row, which tells that no other will follow"
+            if column.name in flags and self._screening.suspect(table.name, column.name, why):
+                continue
+            parts = [numbers(_equals(column, text)) for text in counted_values(column)]
+            parts += [numbers(column)] if column.dtype != "str" else []
+            if not parts:
+                self._screening.leave_out(
+                    table.name, column.name, "it has too many values to count"
+                )
+                continue
+            features = [*map(past.mean, parts), numbers(take(column, past.latest()))]
+            share = max(map(self._evidence.explained, features))
+            why = f"{column.name} alone explains {share:.0%} of the outcome"
+            if not (share > limit and self._screening.suspect(table.name, column.name, why)):
+                shares[column.name] = share
+        best = sorted(shares, key=lambda name: -shares[name])[:_MOST_AGGREGATED]
+        best += [name for name in shares if self._screening.keeps(table.name, name)]
+        for name in (name for name in shares if name not in best):
+            why = f"only the {_MOST_AGGREGATED} most informative columns are aggregated"
+            self._screening.leave_out(table.name, name, why)
+        return [table.columns[name] for name in shares if name in best]
+
+    def _windows(self, table: Table, join: Join, time: str) -> list[int]:
+        if not self._time:
+            return []
+        times = table.columns[time]
+        usual = usual_window(times, count_groups(key_codes(table, join.other_columns)))
+        return list(dict.fromkeys([usual, *fitting_windows(times)[:3]]))
+
+    def _reveals_same_day(self, past: Past, times: Column) -> bool:
+        """Whether rows that have only a date follow from the outcome later on that day."""
+        has_only_dates = len(np.unique(times.times % DAY)) <= 2  # two with daylight saving time
+        if not (self._time and has_only_dates):
+            return False
+        today, yesterday = past.count(-DAY + 1), past.count(-2 * DAY + 1, -DAY + 1)
+        chance = 10 / len(today)
+        return self._evidence.explained(today) > 3 * self._evidence.explained(yesterday) + chance
+
+    def _known_at_period_end(self, table: Table, join: Join, time: str) -> tuple[Table, str]:
+        """The table and its event time, which for a row with only a date is the end of that day.
+
+        The totals of a day or a month are usually stamped with its start.
+        """
+        if not self._time or is_validity_time(time) or self._screening.keeps(table.name, ""):
+            return table, time
+        zone, past = table.format.zone or "UTC", self._past(table, join, time)
+        period = stamped_period(table.columns[time], zone)
+        if not period and self._reveals_same_day(past, table.columns[time]):
+            period = "day"
+        is_mixed = not period and has_some_dates(table.columns[time], zone)
+        if is_mixed:
+            period = "day"
+        predictions = self._main.columns[self._time]
+        self._screening.note(
+            regular_time_note(table.name, table.columns[time], predictions, period)
+        )
+        if not period:
+            return table, time
+        name = unused_name(f"{time}_end", table.columns)
+        delayed = with_period_end(table, name, time, "date" if is_mixed else period, zone)
+        if all(  # a source has one event time for all its links
+            (
+                self._past(table, each, time).count()
+                <= self._past(delayed, each, name).count(end=1)
+            ).all()
+            for each in self._routes.joins[table.name]
+        ):
+            return table, time  # no prediction is made in the course of a period
+        why = f"{time} does not say whether a row came before {self._time} in the same {period}"
+        hint = f"If its rows are known when the {period} starts, add --keep {table.name}"
+        if not table.is_complete:
+            raise _Unusable(f"{why}. {hint}")
+        self._routes.changes.setdefault(table.name, []).append(
+            f"has {name}, the end of the {period}, because {why}"
+        )
+        row = f"A row of {table.name}{' without a time of day' if is_mixed else ''}"
+        self._screening.note(f"{row} counts once its {period} has ended. {hint}.")
+        return delayed, name
+
+    def _require_earlier(self, has_past: Mask, table: Table, join: Join, time: str) -> None:
+        if not (self._matches(table, join) >= 0).any():
+            raise _Unusable(_no_match(join))
+        if has_past.sum() <= _FEW * (self._matches(table, join) >= 0).sum():
+            amount = "almost none" if has_past.any() else "none"
+            raise _Unusable(
+                f"{amount} of its rows would be known in time: {table.name}.{time} is not before "
+                f"{self._main.name}.{self._time} for the same {' and '.join(join.columns)}"
+            )
+
+    def _require_harmless(self, is_listed: Mask, table: Table) -> None:
+        """Rejects a table whose rows exist because of the outcome, such as refunds."""
+        share = self._evidence.explained(is_listed.astype(np.float64))
+        if share > TOO_GOOD:
+            self._require_kept(table, f"having a row in it explains {share:.0%} of the outcome")
+        elif self._evidence.implies_outcome(is_listed):
+            name = self._evidence.outcome.column.name
+            self._require_kept(table, f"it only has rows for one value of {name}")
+
+    def _require_kept(self, table: Table, why: str) -> None:
+        if not self._screening.keeps_table(table.name, why):
+            raise _Unusable(f"{why}. If it is known in advance, add --keep {table.name}")
+
+    def _note_missing_time(self, table: Table) -> None:
+        if not self._time:
+            self._screening.note(
+                f"Check: {self._main.name} has no time, so all rows of {table.name} count. If "
+                "some came after the outcome, the score is too high: remove them, or add a column "
+                "that says when each prediction would have been made."
+            )
+
+
+def _has_own_key(table: Table, keys: Sequence[str]) -> bool:
+    """Whether a table lists the entities themselves, as customers with id or customer_id does."""
+    return len(keys) <= 2 and is_own_key(keys[-1], table.name)  # the first may be a tenant
+
+
+def _accidental_repeats(table: Table, keys: Sequence[str], time: str) -> int:
+    """The number of duplicate rows in a table with one row for each key; 0 for other tables."""
+    column = table.columns[keys[0]]
+    is_list = _has_own_key(table, keys) and not time
+    if len(keys) > 1 or column.distinct < (0.5 if is_list else 0.9) * column.known:
+        return 0
+    if not _has_own_key(table, keys):
+        plain = [name for name, each in table.columns.items() if "<" not in each.dtype]
+        if count_groups(key_codes(table, plain)) > column.distinct:  # the repeats differ
+            return 0
+    has_versions = time and count_groups(key_codes(table, [*keys, time])) > column.distinct
+    return 0 if has_versions else column.known - column.distinct
+
+
+def _no_match(join: Join) -> str:
+    return f"it does not have the {' and '.join(join.columns)} of any row with a known outcome"
+
+
+def _equals(column: Column, text: str) -> Column:
+    return Column(column.name, "bool", pc.equal(column.values, text))

@@ -1,0 +1,137 @@
+"""Keeps ids apart that start again in each file: order 1 of January is not order 1 of February."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.file_rows import FileRows
+from tondo.app.starter.service.draft.guidance import FILE, ColumnName, Guidance, no_answer
+from tondo.app.starter.service.draft.id_scopes import IdScopes
+from tondo.app.starter.service.draft.ids import as_key
+from tondo.app.starter.service.draft.key_names import is_own_key, names_an_entity, stem, table_stems
+from tondo.app.starter.service.draft.links import find_links
+from tondo.app.starter.service.draft.prepare_functions import file_label, prefix_ids
+from tondo.app.starter.service.draft.steps import Read
+from tondo.app.starter.service.draft.tables import Column, Table
+
+
+def with_ids_per_file(
+    tables: Sequence[Table], predicted: ColumnName, guidance: Guidance
+) -> list[Table]:
+    """The tables as they were read, but with ids such as ``2025-01/7`` where ids restart.
+
+    Raises BadInput if a table refers to such ids, and its files do not say which are meant.
+    """
+    suspects = {key: True for key, scope in guidance.within.items() if scope == FILE}
+    for table in tables:
+        suspects = _suspects(table) | suspects
+    if not suspects:
+        return list(tables)
+    links = find_links(tables, predicted, replace(guidance, ask=no_answer))
+    by_name = {table.name: table for table in tables}
+    done: set[ColumnName] = set()
+    for key in sorted(suspects, key=lambda key: (not suspects[key], not is_own_key(*key[::-1]))):
+        if key in done:
+            continue
+        columns = links.same_keys(key)
+        done |= set(columns)
+        owner, label = by_name[key[0]], ".".join(key)
+        named = {guidance.within[each] for each in columns if each in guidance.within}
+        if named - {FILE} or (not named and _is_explained(owner, columns, by_name)):
+            continue
+        what = f"{key[1]} seems to start again in each file of {owner.name}"
+        restarts = suspects[key] or guidance.decides(f"{what}. Are equal ids different things?")
+        if restarts is None:
+            by_name[owner.name] = owner.with_note(
+                f"Check: {what}, but equal ids are taken to be the same thing. If they are not, "
+                f"add --within {label}=file."
+            )
+        elif restarts:
+            for name, column in columns:
+                _require_same_files(by_name[name], column, owner, key[1])
+                by_name[name] = _prefixed(by_name[name], column)
+            example = by_name[owner.name].columns[key[1]].values.drop_null()[0]
+            undo = "" if named else f" If equal ids are the same thing, add --within {label}=none."
+            by_name[owner.name] = by_name[owner.name].with_note(
+                f"{key[1]} starts again in each file of {owner.name}, so it is written like "
+                f"{example}, also in requests.{undo}"
+            )
+    return list(by_name.values())
+
+
+def _suspects(table: Table) -> dict[ColumnName, bool]:
+    """The ids that seem to restart, and whether that is certain."""
+    if np.count_nonzero(table.file_rows) < 2:
+        return {}
+    rows, time = FileRows(table), event_time(table)
+    has_events = bool(time) and not rows.is_file_constant(time)
+    suspects = {}
+    for name in rows.compared:
+        if name not in rows.ids and not (is_own_key(name, table.name) and rows.counts_rows(name)):
+            continue
+        scopes = IdScopes(table, name, rows.files)
+        if not scopes.is_shared or scopes.agrees:
+            continue
+        # People and things last, so each file may be a snapshot of the same ones.
+        lasts = any(map(names_an_entity, [name] if stem(name) else table_stems(table.name)))
+        is_own = is_own_key(name, table.name)
+        if scopes.is_unique and (is_own or not lasts):
+            is_event = has_events or (bool(stem(name)) and not time)
+            suspects[table.name, name] = (
+                not lasts
+                and is_event
+                and (is_own or (scopes.counts_events and scopes.has_own_ranges))
+            )
+        elif attributes := scopes.attributes(over_time=lasts):
+            suspects[table.name, name] = time in attributes and scopes.counts_events
+    return suspects
+
+
+def _is_explained(owner: Table, columns: Sequence[ColumnName], tables: dict[str, Table]) -> bool:
+    """Whether one list has all these ids, or a column of all their tables tells the files apart."""
+    if any(is_own_key(n, t) and tables[t].columns[n].is_unique for t, n in columns):
+        return True
+    rows = FileRows(owner)
+    return len(columns) > 1 and any(
+        column.is_key and column.distinct == len(owner.files) and rows.is_file_constant(name)
+        for name, column in owner.columns.items()
+        if all(name in tables[table].columns for table, _ in columns)
+    )
+
+
+def _labels(table: Table) -> list[str]:
+    return [file_label(path, table.name) for path in table.relative_paths()]
+
+
+def _require_same_files(table: Table, column: str, owner: Table, key: str) -> None:
+    ours, theirs = set(_labels(table)), set(_labels(owner))
+    if len(table.files) < 2 or 2 * len(ours & theirs) <= min(len(ours), len(theirs)):
+        raise BadInput(
+            f"{key} starts again in each file of {owner.name}, and it is not clear which file "
+            f"{table.name}.{column} refers to",
+            f"Split {table.name} into files named like those of {owner.name}, or go on without "
+            f"this link: --link {table.name}.{column}=none. If equal ids are the same thing, add "
+            f"--within {owner.name}.{key}=none.",
+        )
+
+
+def _prefixed(table: Table, name: str) -> Table:
+    ids, starts = as_key(table.columns[name]).values, np.cumsum([0, *table.file_rows])
+    parts = [
+        prefix_ids(pa.table({name: ids[start:end]}), name, label)
+        for start, end, label in zip(starts[:-1], starts[1:], _labels(table), strict=True)
+    ]
+    column = Column(name, "str", pa.concat_tables(parts)[name].combine_chunks())
+    earlier = [n for step in table.steps if isinstance(step, Read) for n in step.per_file]
+    return replace(
+        table,
+        columns={**table.columns, name: column},
+        steps=(Read(table.name, per_file=(*earlier, name)),),
+        changes=(*table.changes, f"has the file's name in each {name}"),
+    )

@@ -1,0 +1,58 @@
+"""Points out rows of a file that share an id and a time but differ, as in a change log."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.file_rows import FileRows
+from tondo.app.starter.service.draft.ids import as_key, is_named_id
+from tondo.app.starter.service.draft.key_names import is_own_key
+from tondo.app.starter.service.draft.measures import Ints, combined, count_groups, key_codes
+from tondo.app.starter.service.draft.tables import Table
+
+_MOST_CHANGED = 2
+"""Rows that differ in more columns are more likely the lines of one order."""
+
+
+def revised_row_notes(table: Table, *, is_main: bool) -> Iterator[str]:
+    """A warning for the first id that seems to identify rows, but has several versions of some."""
+    time = event_time(table)
+    ids = [column for column in map(as_key, table.columns.values()) if is_named_id(column)]
+    has_row_id = any(each.is_unique and is_own_key(each.name, table.name) for each in ids)
+    if has_row_id or not (time or is_main):  # linked lists have a note of their own
+        return
+    rows = FileRows(table)
+    for column in (each for each in ids if each.distinct < each.known):
+        is_own = is_own_key(column.name, table.name)
+        is_mostly_unique = column.distinct > column.known / 2
+        if sum((is_own, is_mostly_unique, bool(time))) < 2:
+            continue
+        codes = key_codes(table, [column.name, time] if time else [column.name])
+        if not is_own and count_groups(codes) > column.distinct:
+            continue  # it comes back at other times, as a customer does
+        count, changed = _revisions(rows, codes)
+        if count and (is_own or len(changed) <= _MOST_CHANGED):
+            yield (
+                f"Check: in {table.name}, {count:,} of {table.rows:,} rows have the {column.name}"
+                f"{f' and {time}' if time else ''} of another row, but differ in "
+                f"{', '.join(changed[:3])}. All of them count. If they are versions of one row, "
+                "counts, sums and the score are wrong: keep only the right one in the file."
+            )
+            return
+
+
+def _revisions(rows: FileRows, codes: Ints) -> tuple[int, Sequence[str]]:
+    """How many rows differ from the first with their code in their file, and in which columns."""
+    known = np.flatnonzero(codes >= 0)
+    groups = combined(codes[known], rows.files[known])
+    _, first, inverse = np.unique(groups, return_index=True, return_inverse=True)
+    is_revised, changed = np.zeros(len(known), bool), []
+    for name in rows.table.columns if len(first) < len(known) else ():
+        values = rows.codes([name])[known]
+        differs = values != values[first][inverse]
+        is_revised |= differs
+        changed += [name] if differs.any() else []
+    return int(is_revised.sum()), changed

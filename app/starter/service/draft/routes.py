@@ -1,0 +1,364 @@
+"""Follows chains of links, and brings distant tables within one link of the main table."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from tondo.app.starter.service.draft.event_times import event_time, find_validity, is_update_time
+from tondo.app.starter.service.draft.further_links import repeats_key, unfollowed_links
+from tondo.app.starter.service.draft.guidance import ColumnName
+from tondo.app.starter.service.draft.ids import is_named_id, is_row_id
+from tondo.app.starter.service.draft.key_names import says_id, subject
+from tondo.app.starter.service.draft.links import Link, Links
+from tondo.app.starter.service.draft.measures import (
+    count_groups,
+    is_unique,
+    key_codes,
+    matching_rows,
+)
+from tondo.app.starter.service.draft.preparing import (
+    Join,
+    columns_of,
+    summarised,
+    summary,
+    unused_name,
+    with_lookups,
+)
+from tondo.app.starter.service.draft.tables import Table
+from tondo.app.starter.service.draft.unread_times import is_like_short_times
+
+_MOSTLY = 0.5
+TOO_LARGE = "it is too large to prepare here: join or add up its rows in your database first"
+
+
+@dataclass(slots=True)
+class Routes:
+    """The tables by name, and how those that are one link away join the table to learn from.
+
+    ``merged`` maps a table to the one that now has its columns, and ``origins`` maps such a column
+    to the original. ``changes`` says what a table has that its files have not. ``unused`` has the
+    reasons why linked tables cannot be used. ``previous`` has the table from which each is
+    reached, and ``followed`` the pairs of columns on the way, the nearer one first. ``added_up``
+    has the distant tables without a time whose totals were merged into another. The user
+    wants the ``kept`` columns to be read, even if they are named like ids. ``steps`` has the
+    joins of each table with its previous one. ``further`` has the lookups of tables that are also
+    reached in another way, and ``unfollowed`` the remaining foreign keys.
+    """
+
+    tables: dict[str, Table]
+    ids: set[ColumnName]
+    joins: dict[str, list[Join]] = field(default_factory=dict)
+    merged: dict[str, str] = field(default_factory=dict)
+    origins: dict[ColumnName, ColumnName] = field(default_factory=dict)
+    changes: dict[str, list[str]] = field(default_factory=dict)
+    unused: dict[str, str] = field(default_factory=dict)
+    previous: dict[str, str] = field(default_factory=dict)
+    followed: list[tuple[ColumnName, ColumnName]] = field(default_factory=list)
+    added_up: list[str] = field(default_factory=list)
+    kept: Collection[ColumnName] = ()
+    steps: dict[str, list[Join]] = field(default_factory=dict)
+    further: list[tuple[str, str, Join]] = field(default_factory=list)
+    unfollowed: list[Link] = field(default_factory=list)
+
+    def joins_in_use(self, unused: Collection[str]) -> Iterator[tuple[str, str, Join]]:
+        """Each join that leads to a table in use, after the nearer and the farther table."""
+        names = self.on_the_way_to(self.previous.keys() - set(unused))
+        for name in names:
+            yield from ((self.previous[name], name, join) for join in self.steps[name])
+        yield from (step for step in self.further if step[0] in names)
+
+    def on_the_way_to(self, tables: Collection[str]) -> list[str]:
+        """The linked ones of these tables, and those that lead to them, the nearest first."""
+        names = set(tables)
+        for name in reversed(self.previous):
+            if name in names:
+                names.add(self.previous[name])
+        return [name for name in self.previous if name in names]
+
+    def is_id(self, table: str, name: str) -> bool:
+        """Whether a column identifies something, so that its size means nothing."""
+        column = self.tables[table].columns[name]
+        if self.origins.get((table, name), (table, name)) in self.kept and not says_id(name):
+            return (table, name) in self.ids
+        # In a table of a few rows, any measurement may be unique and consecutive.
+        is_counter = column.known > 10 and is_row_id(column)
+        return (table, name) in self.ids or is_named_id(column) or is_counter
+
+    def values(self, table: str) -> list[str]:
+        """The columns of a table that are neither identifiers nor times, and that vary."""
+        return [
+            name
+            for name, column in self.tables[table].columns.items()
+            if column.dtype != "time" and "<" not in column.dtype and column.distinct > 1
+            if not (self.is_id(table, name) or is_like_short_times(name, column.values))
+        ]
+
+
+def time_of_events(table: Table) -> str:
+    """The time of a linked table's rows. Some may lack it: they must not count as always known."""
+    return event_time(table, known=0.05)
+
+
+def find_routes(
+    tables: Sequence[Table],
+    main: str,
+    links: Links,
+    ids: Collection[ColumnName],
+    kept: Collection[ColumnName] = (),
+) -> Routes:
+    """Follows the best chain of links from the table ``main`` to each of the others."""
+    routes = Routes({table.name: table for table in tables}, set(ids), kept=kept)
+    routes.changes = {table.name: [*table.changes] for table in tables if table.changes}
+    previous = routes.previous = _previous(routes.tables, main, links)
+    joins = {
+        name: _joins(routes.tables[before], routes.tables[name], links)
+        for name, before in previous.items()
+    }
+    for name, before in previous.items():
+        for ours, theirs in links.named_between(before, name):
+            if not any((ours, theirs) in join.pairs for join in joins[name]):
+                joins[name].append(_join(before, name, (ours, theirs), links))
+        routes.followed += [
+            ((before, ours), (name, theirs)) for j in joins[name] for ours, theirs in j.pairs
+        ]
+    routes.steps = {name: list(each) for name, each in joins.items()}
+    routes.joins = {name: joins[name] for name, before in previous.items() if before == main}
+    distant = [name for name, before in previous.items() if before != main]
+    lookups = {n for n in distant if _is_lookup(routes, previous[n], n, joins[n][0])}
+    routes.unfollowed = unfollowed_links(
+        routes.tables, links, routes.followed, lambda link: _is_redundant(routes, link, links)
+    )
+    _merge_all(routes, main, links, lookups)
+    for name in distant:
+        if name not in routes.merged and name not in routes.unused:
+            _pass_keys(routes, name, previous[name], joins[name])
+    return routes
+
+
+def _is_redundant(routes: Routes, link: Link, links: Links) -> bool:
+    name, column = link.source
+    if name not in routes.previous:
+        return False
+    near = routes.tables[routes.previous[name]]
+    return repeats_key(routes.tables[name], column, near, routes.steps[name][0], links)
+
+
+def _merge_all(routes: Routes, main: str, links: Links, lookups: Collection[str]) -> None:
+    """Merges the farthest tables first, so that their columns are passed on."""
+    started: set[str] = set()
+    finished: set[str] = set()
+
+    def complete(name: str) -> None:
+        if name in started:
+            return
+        started.add(name)
+        for far in reversed(routes.previous):
+            if routes.previous[far] == name and (far in lookups or name in lookups):
+                complete(far)
+                _merge(routes, far, name, routes.steps[far], is_lookup=far in lookups)
+        for link in [link for link in routes.unfollowed if link.source[0] == name]:
+            if _can_follow(routes, link, main, links):
+                complete(link.target[0])
+                if link.target[0] in finished:  # otherwise the tables refer to each other
+                    _follow(routes, link, links)
+        finished.add(name)
+
+    for name in routes.previous:
+        complete(name)
+
+
+def _link_join(link: Link, links: Links) -> Join:
+    return _join(link.source[0], link.target[0], (link.source[1], link.target[1]), links)
+
+
+def _can_follow(routes: Routes, link: Link, main: str, links: Links) -> bool:
+    """Whether a link leads to a list. Rows about other rows of ``main`` may tell their outcomes."""
+    name, other = link.source[0], link.target[0]
+    keys = [column for table, column in links.same_keys(link.target) if table == main]
+    return (
+        other != main
+        and not any(is_unique(routes.tables[main], [key]) for key in keys)
+        and all(routes.tables[each].is_complete for each in link.tables)
+        and _is_lookup(routes, name, other, _link_join(link, links))
+    )
+
+
+def _follow(routes: Routes, link: Link, links: Links) -> None:
+    (into, column), name, join = link.source, link.target[0], _link_join(link, links)
+    routes.unfollowed.remove(link)
+    if _add_columns(routes, name, into, join, subject(column) or name, is_lookup=True):
+        routes.further.append((into, name, join))
+        routes.followed += [((into, ours), (name, theirs)) for ours, theirs in join.pairs]
+
+
+def _previous(tables: Mapping[str, Table], main: str, links: Links) -> dict[str, str]:
+    """The table from which each linked table is reached, in the order in which they are.
+
+    A link with ``main`` comes first, then one that the user named. A link that repeats on both
+    sides, as between the customers and the stock of a shop, is the last resort.
+    """
+    depths, previous = {main: 0}, dict[str, str]()
+
+    def cost(step: tuple[str, str]) -> tuple[int, ...]:
+        name, other = step
+        if name == main:
+            return (0,)
+        pairs = links.between(name, other)
+        is_lookup = is_unique(tables[other], [theirs for _, theirs in pairs])
+        is_parent = is_unique(tables[name], [ours for ours, _ in pairs])
+        is_found = not links.named_between(name, other)
+        return 1, is_found, not (is_lookup or is_parent), depths[name], not is_lookup
+
+    while steps := [
+        (name, other)
+        for name in depths
+        for other in tables
+        if other not in depths and links.between(name, other)
+    ]:
+        name, other = min(steps, key=cost)
+        previous[other], depths[other] = name, depths[name] + 1
+    return previous
+
+
+def _joins(table: Table, other: Table, links: Links) -> list[Join]:
+    """The ways to join two tables: by each link, or by several as one composite key."""
+    pairs = links.between(table.name, other.name)
+    singles = [_join(table.name, other.name, pair, links) for pair in pairs]
+    tenants = {join.pairs[0] for join in singles if join.pairs[1:]}
+    singles = [
+        j for j in singles if j.pairs[-1] not in tenants or is_unique(other, j.other_columns)
+    ] or singles
+    if unique := [join for join in singles if is_unique(other, join.other_columns)]:
+        # Earlier rows of the same customer still are a history, even if each is about one order.
+        is_event = time_of_events(other) and is_unique(table, unique[0].columns)
+        return singles if is_event else unique
+    ours, theirs = (tuple(names) for names in zip(*pairs, strict=True))
+    if len(pairs) > 1 and len(set(ours)) == len(set(theirs)) == len(pairs):
+        finest = max(count_groups(key_codes(other, join.other_columns)) for join in singles)
+        groups = count_groups(key_codes(other, theirs))
+        matches = matching_rows(columns_of(table, ours), columns_of(other, theirs)) >= 0
+        if groups > finest and matches.mean() > _MOSTLY:
+            is_timed = time_of_events(other) and not is_unique(other, theirs)
+            # A version holds for its whole key, whereas events also count for each part of it.
+            has_events = is_timed and not find_validity(other, theirs)
+            return [Join(ours, theirs), *(singles if has_events else [])]
+    own = [join for join in singles if is_unique(table, join.columns)]
+    # Without times, the lines of a customer's other orders would include the future.
+    return own if own and not time_of_events(other) else singles
+
+
+def _join(table: str, other: str, pair: tuple[str, str], links: Links) -> Join:
+    """The join by one link, and by its tenant if it has one."""
+    ours, theirs = links.whole_key(table, pair[0]), links.whole_key(other, pair[1])
+    return Join(ours, theirs) if len(ours) == len(theirs) else Join(ours[-1:], theirs[-1:])
+
+
+def _is_lookup(routes: Routes, name: str, other: str, join: Join) -> bool:
+    """Whether each row has one row in the other table that describes it, and is no later event."""
+    time = time_of_events(routes.tables[other])
+    is_event = (
+        bool(time) and not is_update_time(time) and is_unique(routes.tables[name], join.columns)
+    )
+    return is_unique(routes.tables[other], join.other_columns) and not is_event
+
+
+def _merge(routes: Routes, name: str, into: str, joins: Sequence[Join], *, is_lookup: bool) -> None:
+    """Adds the columns of a table, or totals of them, to the table that refers to it."""
+    other = routes.tables[name]
+    if not (other.is_complete and routes.tables[into].is_complete):
+        routes.unused[name] = TOO_LARGE
+        return
+    if not is_lookup and time_of_events(other):
+        routes.unused[name] = _too_far(name, into)
+        return
+    for join in joins:
+        if is_lookup and not is_unique(other, join.other_columns):
+            continue
+        prefix = name if len(joins) == 1 else subject(join.columns[-1]) or name
+        if _add_columns(routes, name, into, join, prefix, is_lookup=is_lookup):
+            routes.merged[name] = into
+    if name not in routes.merged:
+        routes.unused[name] = "it has only keys, names and times"
+    elif not is_lookup:
+        routes.added_up.append(name)
+
+
+def _add_columns(
+    routes: Routes, name: str, into: str, join: Join, prefix: str, *, is_lookup: bool
+) -> bool:
+    """Merges by one join, and returns whether there was any column to add."""
+    source = other = routes.tables[name]
+    names = routes.values(name)
+    if not is_lookup:
+        source = summary(other, join.other_columns, names)
+        names = [each for each in source.columns if each not in join.other_columns]
+    added: dict[str, str] = {}
+    for old in names:
+        new = unused_name(f"{prefix}_{old}", {*routes.tables[into].columns, *added})
+        added[new] = old
+        origin = name, old if is_lookup else summarised(old, other)
+        routes.origins[into, new] = routes.origins.get(origin, origin)
+    if added:
+        routes.tables[into] = with_lookups(routes.tables[into], source, join, added)
+        routes.changes.setdefault(into, []).append(f"has {', '.join(added)} from {name}")
+    return bool(added)
+
+
+def _pass_keys(routes: Routes, name: str, parent: str, joins: Sequence[Join]) -> None:
+    """Gives the rows of a table the key, and if they have none the time, of their parent rows."""
+    above, table = routes.tables[parent], routes.tables[name]
+    joins = [join for join in joins if is_unique(above, join.columns)]
+    if parent in routes.unused:
+        routes.unused[name] = f"it is reached through {parent}, which is not used"
+        return
+    if not joins or parent not in routes.joins:
+        routes.unused[name] = _repeated_keys(table, routes.steps[name][0]) or _too_far(name, parent)
+        return
+    if not (above.is_complete and table.is_complete):
+        routes.unused[name] = TOO_LARGE
+        return
+    for join in joins:
+        upward = Join(join.other_columns, join.columns)
+        prefix = parent if len(joins) == 1 else subject(join.other_columns[-1]) or parent
+        wanted = [key for route in routes.joins[parent] for key in route.other_columns]
+        is_history = not all(is_unique(above, r.other_columns) for r in routes.joins[parent])
+        if is_history and not time_of_events(table) and (time := time_of_events(above)):
+            wanted.append(time)
+        copies = _copies(wanted, prefix, table)
+        table = with_lookups(table, above, upward, {new: old for old, new in copies.items()})
+        routes.ids |= {(name, new) for new in copies.values()}
+        routes.changes.setdefault(name, []).append(
+            f"has {', '.join(copies.values())} from {parent}"
+        )
+        routes.joins.setdefault(name, []).extend(
+            Join(route.columns, tuple(copies[key] for key in route.other_columns))
+            for route in routes.joins[parent]
+        )
+    routes.tables[name] = table
+
+
+def _copies(names: Sequence[str], prefix: str, table: Table) -> Mapping[str, str]:
+    """The names that columns of a parent get in a table."""
+    copies: dict[str, str] = {}
+    for name in dict.fromkeys(names):
+        is_clear = name not in table.columns and subject(name)
+        new = name if is_clear else f"{prefix}_{name}"
+        copies[name] = unused_name(new, {*table.columns, *copies.values()})
+    return copies
+
+
+def _repeated_keys(table: Table, join: Join) -> str:
+    """The reason for a list that would be looked up, but for a few keys that it has twice."""
+    repeats = table.rows - count_groups(key_codes(table, join.other_columns))
+    if not 0 < repeats <= table.rows / 10:
+        return ""
+    keys = " and ".join(join.other_columns)
+    return f"its {keys} is repeated or empty in {repeats:,} of its rows. Keep one row for each"
+
+
+def _too_far(name: str, through: str) -> str:
+    return (
+        f"it is reached through {through}, and a row there has many rows in {name} that other "
+        "rows share. Add its key to the table that has the column to predict"
+    )

@@ -1,0 +1,120 @@
+"""Recognizes running and rolling aggregates of the outcome that include the row's own."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.measures import Ints, is_number, key_codes, numbers, take
+from tondo.app.starter.service.draft.screening import Screening
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY, HOUR
+from tondo.training.package.arrays import Floats
+
+_EARLIEST_ROWS, _SAMPLE, _FEWEST_CHANGES = 200_000, 3_000, 30
+_MOST_KEYS, _MOST_CLASSES = 8, 3
+_LENGTHS = (*range(2, 16), 20, 21, 24, 25, 28, 30, 50, 52, 60, 90, 100, _SAMPLE)
+_WINDOWS = (HOUR, *(days * DAY for days in (1, 3, 7, 14, 28, 30, 60, 90, 180, 365)))
+_DECAYS = (0.3, 0.5, 0.7, 0.8, 0.9, 0.95)
+_EQUAL, _SIMILAR = 0.01, 0.25
+"""The unexplained variance below which a column is left out, or gets a warning."""
+
+
+def without_running_outcomes(
+    table: Table,
+    names: Sequence[str],
+    time: str,
+    ids: Mapping[str, tuple[str, ...]],
+    screening: Screening,
+) -> list[str]:
+    """The columns without such aggregates. One that only resembles them stays, with a warning."""
+    candidates = [n for n in names if n not in ids and not screening.keeps(table.name, n)]
+    label, leaks = screening.evidence.outcome.column.name, set()
+    groups = [n for n in names if table.columns[n].is_key]
+    groups = [n for n in groups if table.columns[n].distinct <= table.rows / 2]
+    groups.sort(key=lambda name: (name not in ids, is_number(table.columns[name])))
+    keys = [ids.get(name, (name,)) for name in groups[:_MOST_KEYS]]
+    keys += [tuple(groups[:2]), ()]
+    outcomes = screening.evidence.outcome.numbers()
+    matches = sorted(_matches(table, candidates, time, keys, outcomes), reverse=True)
+    for name, (misfit, key) in {name: (misfit, key) for misfit, name, key in matches}.items():
+        same = f" for the same {' and '.join(key)}" if key else ""
+        what = f"a running mean or sum of {label}{same} that includes the row to predict"
+        if misfit > _EQUAL:
+            fix = "If so, the score is too high: compute it from earlier rows only."
+            screening.warn(table.name, name, f"Check: {name} may be {what}. {fix}")
+        elif screening.suspect(table.name, name, f"it seems to be {what}"):
+            leaks.add(name)
+    return [name for name in names if name not in leaks]
+
+
+def _matches(
+    table: Table, names: Sequence[str], time: str, keys: Sequence[tuple[str, ...]], outcomes: Floats
+) -> Iterator[tuple[float, str, tuple[str, ...]]]:
+    """The misfit, the column and the key of each resemblance."""
+    columns = [c for c in (table.columns[n] for n in names) if is_number(c) and c.distinct > 2]
+    times = numbers(table.columns[time]) if time else np.zeros(table.rows)
+    known = np.flatnonzero(~np.isnan(times) & ~np.isnan(outcomes[:, 0]))
+    known = known[np.argsort(times[known], kind="stable")][:_EARLIEST_ROWS]
+    for key in dict.fromkeys(keys) if columns else ():
+        codes = key_codes(table, key) if key else np.zeros(table.rows, np.int64)
+        rows = known[codes[known] >= 0]
+        rows = rows[np.argsort(codes[rows], kind="stable")][:_SAMPLE]
+        repeats = np.flatnonzero(np.diff(codes[rows]) == 0) + 1
+        for labels in outcomes[rows].T[:_MOST_CLASSES] if len(repeats) else ():
+            aggregates = np.column_stack([*_aggregates(labels, codes[rows], times[rows])])
+            for column in columns:
+                misfit = _best_misfit(numbers(take(column, rows)), aggregates, labels, repeats)
+                if misfit < _SIMILAR:
+                    yield misfit, column.name, key
+
+
+def _aggregates(labels: Floats, codes: Ints, times: Floats) -> Iterator[Floats]:
+    """The usual running aggregates, for rows that are sorted by code and time."""
+    ends = np.arange(len(labels)) + 1
+    first, last = np.searchsorted(codes, codes), np.searchsorted(codes, codes, "right")
+    spans = [(ends - length, ends) for length in _LENGTHS]
+    spans += [(ends - 1 - half, np.minimum(ends + half, last)) for half in (1, 2, 3)]
+    places = codes + 1j * times  # complex numbers sort like pairs
+    spans += [(np.searchsorted(places, places - 1j * each, "right"), ends) for each in _WINDOWS]
+    totals = np.concatenate([[0], np.cumsum(labels)])
+    for start, end in spans:
+        inside = np.maximum(start, first)
+        sums = totals[end] - totals[inside]
+        yield from (sums, sums / (end - inside))
+    counts = ends - first
+    yield (totals[ends] - totals[first] + 5 * labels.mean()) / (counts + 5)  # with a prior
+    for decay in _DECAYS:
+        decayed = np.convolve(labels, (1 - decay) * decay ** np.arange(200))[: len(labels)]
+        rest = decay**counts
+        decayed = decayed - rest * np.concatenate([[0], decayed])[first]
+        yield from (decayed / (1 - rest), decayed + rest * labels[first])
+
+
+def _best_misfit(values: Floats, aggregates: Floats, labels: Floats, repeats: Ints) -> float:
+    """The misfit of the closest aggregate; 1 if an honest explanation is about as good."""
+    rows = repeats[~np.isnan(values[repeats] - values[repeats - 1])]
+    if np.count_nonzero(values[rows] - values[rows - 1]) < _FEWEST_CHANGES:
+        return 1.0
+    close = aggregates[:, _unexplained(values[rows], aggregates[rows]) < _SIMILAR]
+    if not close.size:
+        return 1.0
+    # A good predictor resembles the label itself, and a proper history is one row behind.
+    honest = np.column_stack([labels, np.roll(labels, 1), np.roll(close, 1, axis=0)])
+    best = _misfit(values, close, rows)
+    return best if 2 * best + 1e-9 < _misfit(values, honest, rows) else 1.0
+
+
+def _misfit(values: Floats, guesses: Floats, rows: Ints) -> float:
+    """Both levels and changes must fit, as any two slow series have similar levels."""
+    changes = _unexplained(values[rows] - values[rows - 1], guesses[rows] - guesses[rows - 1])
+    return float(np.maximum(changes, _unexplained(values[rows], guesses[rows])).min())
+
+
+def _unexplained(values: Floats, guesses: Floats) -> Floats:
+    """One minus the squared correlation with each column of guesses."""
+    values, guesses = values - values.mean(), guesses - guesses.mean(axis=0)
+    scales = (values @ values) * np.einsum("ij,ij->j", guesses, guesses)
+    products = np.einsum("i,ij->j", values, guesses)
+    return np.asarray(1 - products**2 / np.where(scales > 0, scales, np.inf))

@@ -1,0 +1,90 @@
+"""Keeps track of the columns that a model does not read, and lets the user overrule suspicions."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping, Sequence
+
+from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
+from tondo.app.starter.service.draft.leaks import Evidence
+
+
+class Screening:
+    """Collects what is ``left_out`` with the reasons, and ``notes`` for the user.
+
+    Columns are reported under the names that they have in the user's files: ``origins`` maps the
+    columns of prepared tables to those. ``suspects`` are left out as leaks or as misleading.
+    """
+
+    def __init__(
+        self,
+        main: str,
+        evidence: Evidence,
+        guidance: Guidance,
+        origins: Mapping[ColumnName, ColumnName],
+    ) -> None:
+        self.evidence = evidence
+        self.left_out: dict[str, str] = {}
+        self.notes: list[str] = []
+        self.suspects: list[str] = []
+        self._main, self._guidance, self._origins = main, guidance, origins
+        self._warnings: dict[str, str] = {}
+        self._kept = set(guidance.keep)
+
+    def origin(self, table: str, name: str) -> ColumnName:
+        """The table and the column in the user's files that a column comes from."""
+        return self._origins.get((table, name), (table, name))
+
+    def label(self, table: str, name: str) -> str:
+        """A column as the user would name it in an option."""
+        table, name = self.origin(table, name)
+        return name if table == self._main else f"{table}.{name}".removesuffix(".")
+
+    def keeps(self, table: str, name: str) -> bool:
+        """Whether the user wants the model to read this column as it is."""
+        return self.origin(table, name) in self._kept
+
+    def keeps_table(self, table: str, why: str) -> bool:
+        """Whether the user says that the rows of a suspicious table are known in advance."""
+        if (table, "") not in self._kept and self._confirms(table, why):
+            self._kept.add((table, ""))
+        return (table, "") in self._kept
+
+    def leave_out(self, table: str, name: str, why: str) -> None:
+        """Records why the model does not read a column."""
+        label = self.label(table, name)
+        self.left_out.setdefault(label, why)
+        self.notes = [text for text in self.notes if self._warnings.get(text) != label]
+
+    def warn(self, table: str, name: str, text: str) -> None:
+        """Adds a note about a column, which is withdrawn if the column is left out later."""
+        self._warnings[text] = self.label(table, name)
+        self.note(text)
+
+    def suspect(self, table: str, name: str, why: str) -> bool:
+        """Leaves out a possible leak unless the user vouches for it; returns whether it did."""
+        label = self.label(table, name)
+        if label in self.suspects:
+            return True
+        origin = self.origin(table, name)
+        if self._kept & {origin, (origin[0], "")} or self._confirms(label, why):
+            self._kept.add(origin)
+            return False
+        self.suspects.append(label)
+        self.leave_out(
+            table, name, f"{why}. If it is known in advance, add --keep {shlex.quote(label)}"
+        )
+        return True
+
+    def computed_from_outcome(self, key: Sequence[str]) -> str:
+        """The reason for a column that is a total or mean of the outcome."""
+        name = self.evidence.outcome.column.name
+        return f"it seems to be computed from {name} of all rows with the same {' and '.join(key)}"
+
+    def note(self, text: str) -> None:
+        """Adds a sentence for the user, unless it is empty or already there."""
+        if text and text not in self.notes:
+            self.notes.append(text)
+
+    def _confirms(self, label: str, why: str) -> bool:
+        return self._guidance.confirms(f"{label} may be a leak: {why}. Is it known in advance?")

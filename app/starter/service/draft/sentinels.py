@@ -1,0 +1,67 @@
+"""Points out numbers such as -9999 that probably stand for a missing value."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.ids import is_named_id
+from tondo.app.starter.service.draft.measures import Ints, is_number, numbers
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY
+
+_NINES = [10**digits - 1 + end for digits in range(2, 11) for end in (0, 0.9, 0.99, -1, -2)]
+_SENTINELS = np.array([*_NINES, 888, 8888, 2**15 - 1, 2**15, 2**16 - 1, 2**31 - 1, 2**31])
+
+
+def sentinel_notes(table: Table) -> Iterator[str]:
+    """A note for each column that repeats such a number far outside its other values."""
+    for column in table.columns.values():
+        if not is_number(column) or is_named_id(column):
+            continue
+        values = numbers(column)
+        distinct, counts = np.unique(values[~np.isnan(values)], return_counts=True)
+        is_candidate = np.isin(np.abs(distinct).round(2), _SENTINELS.round(2))
+        others = distinct[~is_candidate]
+        if len(others) < 2:
+            continue
+        low, high = others[0], others[-1]
+        # Below values that are never negative, a smaller gap is enough.
+        is_below = distinct < (min(0, -high / 10) if low >= 0 else low - (high - low))
+        is_far = is_below | (distinct > high + (high - low) / 2)
+        is_sentinel = is_candidate & is_far & (counts > 1)
+        if is_sentinel.any():
+            rest = distinct[~is_sentinel]
+            yield (
+                f"Check: {column.name} of {table.name} is "
+                f"{' or '.join(f'{value:.12g}' for value in distinct[is_sentinel])} in "
+                f"{counts[is_sentinel].sum():,} rows, and otherwise between {rest[0]:.12g} and "
+                f"{rest[-1]:.12g}. It is used as a number. If it means that the value is missing, "
+                "empty those cells and run init again."
+            )
+
+
+def real_times(times: Ints) -> Ints:
+    """The event times without placeholders such as 1900-01-01 and 9999-12-31."""
+    times = times[is_plausible(times)]
+    distinct = np.unique(times)
+    if len(distinct) < 20 or distinct[1] - distinct[0] < max(3650 * DAY, 2 * np.ptp(distinct[1:])):
+        return times
+    return np.extract(times > distinct[0], times)
+
+
+def early_time_notes(table: Table, time: str) -> Iterator[str]:
+    """A note if the first event time, such as 1900-01-01, is long before all others."""
+    if time not in table.columns:
+        return
+    times = table.columns[time].times
+    distinct, counts = np.unique(times[is_plausible(times)], return_counts=True)
+    if len(real_times(distinct)) == len(distinct):
+        return
+    yield (
+        f"Check: {time} of {table.name} is {(distinct[1] - distinct[0]) / DAY / 365.25:,.0f} years "
+        f"before all its other times in {counts[0]:,} of {table.rows:,} rows. If that is a "
+        "placeholder, empty those cells and run init again."
+    )

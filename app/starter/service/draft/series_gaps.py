@@ -1,0 +1,61 @@
+"""Points out series that leave out periods, as sales do on days when nothing was sold."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.future_times import is_plausible
+from tondo.app.starter.service.draft.measures import Ints, key_codes, numbers
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY, HOUR, MINUTE
+
+_SHARE_OF_ALL, _SHARE_OF_ONE, _FEWEST_ABSENT = 0.02, 0.2, 5
+_PERIODS = {HOUR: "hours", DAY: "days", 7 * DAY: "weeks"}
+
+
+def absent_period_notes(table: Table, key: Sequence[str], time: str, label: str) -> Iterator[str]:
+    """A note if series lack rows between their first and their last."""
+    codes, column = key_codes(table, key), table.columns[time]
+    is_counted = (codes >= 0) & is_plausible(numbers(column))
+    instants = column.values.filter(is_counted).cast(pa.timestamp("us", table.format.zone or "UTC"))
+    local = np.asarray(pc.local_timestamp(instants).cast(pa.int64()))
+    times, ranks = np.unique(local, return_inverse=True)
+    if not table.is_complete or len(times) < 3 or not (grid := _grid(times)):
+        return
+    positions, unit = grid
+    size = positions[-1] + 1
+    cells = np.unique(codes[is_counted] * size + positions[ranks])
+    _, first, present = np.unique(cells // size, return_index=True, return_counts=True)
+    expected = cells[first + present - 1] - cells[first] + 1
+    absent = expected - present
+    is_common = absent.sum() >= max(_FEWEST_ABSENT, _SHARE_OF_ALL * expected.sum())
+    if is_common or (absent >= np.maximum(_FEWEST_ABSENT, _SHARE_OF_ONE * expected)).any():
+        yield (
+            f"Check: {table.name} has no row for {absent.sum():,} of the {expected.sum():,} {unit} "
+            "that its series cover, and the model learns only from the others. If no row means "
+            f"that {label} is zero, forecasts will be too high: add those rows with 0, and run "
+            "init again."
+        )
+
+
+def _grid(times: Ints) -> tuple[Ints, str] | None:
+    """Numbers sorted, distinct times by period, and names the period; None if there is none."""
+    shortest = np.diff(times).min()
+    if shortest >= 28 * DAY - HOUR:
+        months = times.astype("datetime64[us]").astype("datetime64[M]").astype(np.int64)
+        step = max(1, int(np.gcd.reduce(np.diff(months))))
+        return (months - months[0]) // step, "months" if step == 1 else "periods"
+    elapsed = times - times[0]
+    if shortest >= DAY - HOUR:  # dates with UTC offsets move when the clocks change
+        elapsed = (elapsed + DAY // 2) // DAY * DAY
+    step = int(np.gcd.reduce(elapsed))
+    if step <= MINUTE:
+        return None
+    # Times of the week that never have a row, such as Sundays or nights, are not forecast either.
+    weeks, slots = np.divmod(elapsed // step, 1 if 7 * DAY % step else 7 * DAY // step)
+    open_slots, ranks = np.unique(slots, return_inverse=True)
+    return weeks * len(open_slots) + ranks, _PERIODS.get(step, "periods")

@@ -1,0 +1,65 @@
+"""Recognizes rows of a linked table that were written later than their time suggests."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.leaks import Evidence
+from tondo.app.starter.service.draft.measures import Ints, group_codes, numbers
+from tondo.app.starter.service.draft.tables import Column
+from tondo.features.durations import DAY
+from tondo.training.package.arrays import Floats
+
+_FEWEST_PERIODS = 3
+_CHANCE = 40
+"""Divided by the number of rows, a share of the outcome that is not explained by chance."""
+
+
+def stamped_period(times: Column, zone: str) -> str:
+    """The longest period, from a year to a day, at whose start all times are; "" if none."""
+    stamps = times.values.drop_null().unique().cast(pa.timestamp("us", zone))
+    local = np.asarray(pc.local_timestamp(stamps))
+    days = local.astype("datetime64[D]")
+    if (days != local).any():
+        return ""
+    for period, unit in (("year", "Y"), ("quarter", "3M"), ("month", "M")):
+        if len(days) > 1 and (days.astype(f"datetime64[{unit}]") == days).all():
+            return period
+    is_weekly = len(days) >= _FEWEST_PERIODS and not np.ptp(days.astype(np.int64) % 7)
+    return "week" if is_weekly else "day"
+
+
+def has_some_dates(times: Column, zone: str) -> bool:
+    """Whether far more rows are at midnight than at any other time, so that they lack a time."""
+    local = pc.local_timestamp(times.values.drop_null().cast(pa.timestamp("us", zone)))
+    clocks, counts = np.unique(np.asarray(local.cast(pa.int64())) % DAY, return_counts=True)
+    return bool(len(clocks) > 1 and clocks[0] == 0 and counts[0] > 5 * counts[1:].max())
+
+
+def changes_with_outcome(
+    column: Column, entity: Column, times: Floats, rows: Ints, evidence: Evidence
+) -> bool:
+    """Whether a running value, such as a team's points, already includes the outcome of its row.
+
+    Then its last change says much more about the outcome than its next change, or than the value
+    itself. ``rows`` has the row of ``column`` for each row of the evidence.
+    """
+    codes, values = group_codes([entity.values]), numbers(column)
+    order = np.lexsort((times, codes))
+    is_same = (np.diff(codes[order]) == 0) & (codes[order][1:] >= 0)
+    changes = np.where(is_same, np.diff(values[order]), np.nan)
+    last, following = np.full((2, len(values)), np.nan)
+    last[order[1:]], following[order[:-1]] = changes, changes
+    # Whether there is a next row, as after a customer has left, must not count for either.
+    is_inner = ~np.isnan(last + following)
+
+    def explained(each: Floats) -> float:
+        return evidence.explained(np.where((rows >= 0) & is_inner[rows], each[rows], np.nan))
+
+    baseline = explained(np.zeros(len(values)))
+    others: Sequence[float] = [explained(each) - baseline for each in (following, values)]
+    return explained(last) - baseline > max(2 * others[0], others[1]) + _CHANCE / len(rows)

@@ -1,0 +1,53 @@
+"""Tells the user how rows are split, and what the model's score therefore means."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from tondo.app.starter.service.draft.ids import has_whole_numbers
+from tondo.app.starter.service.draft.measures import count_groups, key_codes
+from tondo.app.starter.service.draft.memorizing import Memorized
+from tondo.app.starter.service.draft.source_text import literal
+from tondo.app.starter.service.draft.tables import Table
+
+
+def random_split_note(table: Table, by: Sequence[str]) -> str:
+    """The note for a table without subjects or a time, whose rows are identified ``by`` columns."""
+    has_repeats = count_groups(key_codes(table, by)) < 0.9 * table.rows
+    together = f", keeping those with the same {' and '.join(by)} together" if has_repeats else ""
+    rows = "rows with new combinations of them," if has_repeats else "more rows"
+    return (
+        f"Rows are split at random{together}, so the score holds for {rows} from the same "
+        "subjects and period. To test on new subjects, add --key COLUMN; on later rows, "
+        f"--time COLUMN. Both take columns of {table.name}."
+    )
+
+
+def group_split_notes(table: Table, key: Sequence[str], why: str) -> Iterator[str]:
+    """The notes for a split that keeps groups together. ``why`` is a clause, or empty."""
+    names = " and ".join(key)
+    yield (
+        f"Rows with the same {names} stay together{why}: the model is tested on others than it "
+        "learned from. --key names another column."
+    )
+
+
+def memorized_note(table: Table, memorized: Memorized, *, is_held_out: bool) -> str:
+    """Both scores of a trial and, unless the groups are held out, how to hold them out."""
+    key = memorized.key
+    groups = f"rows with the same {' and '.join(key)}" if key else "adjacent rows of the file"
+    scores = (
+        f"trial model explains {memorized.planned_score:.0%} of the outcome when {groups} are in "
+        f"both training and test, and {memorized.held_out_score:.0%} when they stay together"
+    )
+    if is_held_out:
+        return f"A {scores}."
+    columns = [table.columns[name] for name in key]
+    if not key:
+        option = "add a column that names their subject or time, and pass it to --key or --time"
+    elif all(column.is_key or has_whole_numbers(column) for column in columns):
+        option = f"add --key {','.join(key)}"
+    else:
+        names = "".join(f"{literal(name)}, " for name in key).rstrip()
+        option = f"write split=RandomSplit(by=({names})) in model.py"
+    return f"Check: a {scores}. The score is too high for new ones; to test on those, {option}."

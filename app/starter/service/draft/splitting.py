@@ -1,0 +1,178 @@
+"""Decides which rows must stay together when a table is split for training and testing."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.starter.service.draft.ids import is_category
+from tondo.app.starter.service.draft.key_names import names_a_person
+from tondo.app.starter.service.draft.measures import (
+    correlation,
+    count_groups,
+    group_agreement,
+    group_codes,
+    group_means,
+    key_codes,
+    numbers,
+)
+from tondo.app.starter.service.draft.outcomes import Outcome
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.features.offline.splits import rows_of
+from tondo.training.package.arrays import Floats
+from tondo.training.splits import RandomSplit
+
+_SAMPLE = 50_000
+_FEWEST_GROUPS, _FEWEST_PEOPLE = 20, 6
+_FEWEST_REPEATS, _FEW_GROUPS = 10, 60
+_SAME, _ALIKE = 0.9, 0.1
+"""Agreements within groups: nearly equal rows, and more than chance."""
+_MEASUREMENTS, _MOST_LEVELS = 8, 100
+_LARGEST_GROUP = 0.2
+"""A value with more of the rows than this is a default or a limit, and not a subject."""
+_MOST_COLUMNS, _APART, _KNOWN = 6, 0.95, 0.98
+"""The most columns that together identify rows, the share of rows that they tell apart, and the
+share in which each of them is known."""
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """Who or what several rows are about, such as a patient.
+
+    ``has_one_outcome`` says that its rows share their outcome, so that a model could score well by
+    recognising the subject.
+    """
+
+    key: tuple[str, ...]
+    has_one_outcome: bool
+
+
+def find_subject(
+    table: Table,
+    outcome: Outcome,
+    columns: Sequence[str],
+    ids: Mapping[str, tuple[str, ...]],
+    key: Sequence[str],
+) -> Subject | None:
+    """The subject whose rows are most alike, or that of ``key``; None if rows are independent.
+
+    ``ids`` maps each id to its whole key, which may include a tenant.
+    """
+    outcomes = replace(outcome, column=_head(outcome.column)).numbers()
+    if key:
+        codes = key_codes(table, key)[:_SAMPLE]
+        return Subject(tuple(key), has_one_outcome(group_agreement(codes, outcomes), outcome))
+    heads = [_head(table.columns[name]) for name in columns]
+    varied = [c for c in heads if c.dtype in ("int", "float") and c.name not in ids]
+    varied = [c for c in varied if c.distinct >= _FEWEST_GROUPS][: _MEASUREMENTS + 1]
+    measurements = {column.name: numbers(column) for column in varied}
+    ranks = {}
+    for column in _groupings(heads):
+        codes = group_codes(
+            [_head(table.columns[n]).values for n in ids.get(column.name, [column.name])]
+        )
+        if count_groups(codes) > column.known - _FEWEST_REPEATS:
+            continue
+        agreement = group_agreement(codes, outcomes)
+        is_one = has_one_outcome(agreement, outcome)
+        is_id = column.name in ids
+        is_person = is_id and _may_be_people(column)
+        others = [values for name, values in measurements.items() if name != column.name]
+        repeated = [values for values in others if group_agreement(codes, values) > _SAME]
+        repeated = repeated if len(repeated) >= max(2, len(others) / 2) else []
+        if is_id:
+            is_alike = agreement > _ALIKE and (bool(repeated) or not is_category(column))
+            is_subject = is_person or is_one or is_alike
+        else:
+            signs = [*repeated, *([outcomes[:, 0]] if is_one else [])]
+            is_spread = np.bincount(codes + 1)[1:].max() < _LARGEST_GROUP * len(codes)
+            is_subject = is_spread and any(is_arbitrary(column, values) for values in signs)
+        if not is_subject:
+            continue
+        if column.known >= (0.8 if is_one else _KNOWN) * len(codes):
+            # If a coarser id decides the outcome, as a household may, its rows stay together.
+            size = -column.distinct if is_id and is_one else column.distinct
+            ranks[column.name] = is_one, is_id, is_person and not is_one, size
+    best = max(ranks, key=lambda name: ranks[name], default="")
+    return Subject((best,), ranks[best][0]) if best else None
+
+
+def _may_be_people(column: Column) -> bool:
+    """Whether a column is named like a person, or is a bare ``id`` that nevertheless repeats."""
+    return names_a_person(column.name) or column.name == "id"
+
+
+def _head(column: Column) -> Column:
+    """The first rows: unlike a random sample, they keep adjacent rows of a subject together."""
+    return (
+        column if len(column.values) <= _SAMPLE else replace(column, values=column.values[:_SAMPLE])
+    )
+
+
+def _groupings(columns: Sequence[Column]) -> Iterator[Column]:
+    for column in columns:
+        fewest = _FEWEST_PEOPLE if _may_be_people(column) else _FEWEST_GROUPS
+        if column.is_key and fewest <= column.distinct <= column.known - _FEWEST_REPEATS:
+            yield column
+
+
+def has_one_outcome(agreement: float, outcome: Outcome) -> bool:
+    """Whether this ``group_agreement`` means that the rows of a group share their outcome."""
+    # A quantity may honestly be almost constant, as latitude is within a state.
+    return agreement > (0.999 if outcome.answer == "value" else _SAME)
+
+
+def is_arbitrary(column: Column, values: Floats) -> bool:
+    """Whether neighbouring numbers have unrelated values, as ids have and ages have not."""
+    if column.dtype == "str":
+        return True
+    own = numbers(column)
+    ranks = np.where(np.isnan(own), -1, np.unique(own, return_inverse=True)[1])
+    means = group_means(ranks, values)
+    return correlation(means[1:], means[:-1]) < 0.5
+
+
+def balanced_seed(table: Table, by: Sequence[str], validate: float, test: float) -> int:
+    """A seed for a random split that gives each part about its share, even of a few groups."""
+    if count_groups(key_codes(table, by)) > _FEW_GROUPS:
+        return 0
+    rows = pa.table({name: table.columns[name].values[:_SAMPLE] for name in by})
+
+    def imbalance(seed: int) -> float:
+        parts = RandomSplit(tuple(by), validate, test, seed).bounds()
+        shares = {name: len(rows_of(rows, "", part)) / len(rows) for name, part in parts.items()}
+        return max(abs(shares["validate"] / validate - 1), abs(shares["test"] / test - 1), 0.4)
+
+    return min(range(40), key=imbalance)
+
+
+def row_identity(table: Table, outcome: Column) -> list[str]:
+    """The fewest columns that tell most rows apart; rows that lack one of them are not learned."""
+    known = [each for each in table.columns.values() if each.known > _KNOWN * table.rows]
+    known = [each for each in known if each.name != outcome.name] or list(table.columns.values())
+    usable = [each for each in known if each.name != outcome.name and "<" not in each.dtype]
+    usable.sort(key=lambda column: (-column.distinct, not column.is_key))
+    complete = [column for column in usable if column.known == table.rows][:_MOST_COLUMNS]
+    names = [column.name for column in complete]
+    if names and count_groups(key_codes(table, names)) > _APART * table.rows:
+        usable = complete
+    chosen: list[str] = []
+    for column in usable[:_MOST_COLUMNS]:
+        chosen.append(column.name)
+        if count_groups(key_codes(table, chosen)) > _APART * table.rows:
+            break
+    return chosen
+
+
+def repeat_by_chance(table: Table, names: Sequence[str]) -> bool:
+    """Whether rows are equal in these columns only because they have few possible values.
+
+    A split by them would test on other combinations, such as first-class women, than it trains on.
+    """
+    sizes = [table.columns[name].distinct for name in names]
+    groups = count_groups(key_codes(table, names))
+    return max(sizes) <= _MOST_LEVELS and math.prod(sizes) / 4 <= groups < table.rows / 2

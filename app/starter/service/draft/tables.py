@@ -1,0 +1,343 @@
+"""Reads a user's files as tables whose columns have types, and describes the columns."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.column_names import may_name
+from tondo.app.starter.service.draft.column_types import IsNamed, table_types
+from tondo.app.starter.service.draft.damaged_cells import (
+    SCIENTIFIC,
+    damaged_code_notes,
+    first_cell,
+    fractional_id_notes,
+    huge_number_notes,
+)
+from tondo.app.starter.service.draft.file_differences import (
+    require_one_decimal_sign,
+    require_one_encoding,
+    spelling_notes,
+)
+from tondo.app.starter.service.draft.findings import NO_VALUES, Finding
+from tondo.app.starter.service.draft.raw_columns import (
+    MOST_BYTES,
+    MOST_ROWS,
+    RawColumn,
+    raw_columns,
+)
+from tondo.app.starter.service.draft.steps import AddConstant, Read, Steps
+from tondo.app.starter.service.draft.table_files import TableFiles, table_files
+from tondo.app.starter.service.draft.time_columns import are_years
+from tondo.app.starter.service.draft.time_readings import clock_notes, reading_notes, time_samples
+from tondo.app.starter.service.draft.unread_input import unread_part_notes
+from tondo.app.starter.service.draft.unread_times import UnreadTime
+from tondo.app.starter.service.draft.utc_columns import other_zone_notes, with_utc_columns
+from tondo.features.dtypes import DType
+from tondo.features.reading.column import BadColumn, Remarks, Unclear
+from tondo.features.reading.file_ranges import range_remarks
+from tondo.features.reading.files import DataFile, is_partition
+from tondo.features.reading.format import Format
+from tondo.features.reading.names import header_remarks
+from tondo.features.reading.table import TypedRows
+
+SERIES = "series"
+"""The key column of a table that has only one series."""
+
+
+@dataclass(frozen=True)
+class Column:
+    """A column of a table, under the name that definitions use."""
+
+    name: str
+    dtype: DType
+    values: pa.Array
+
+    @cached_property
+    def distinct(self) -> int:
+        """The number of different values."""
+        if "<" in self.dtype:  # Arrow cannot compare lists
+            return len(set(map(repr, self.values.drop_null().to_pylist())))
+        return int(pc.count_distinct(self.values, mode="only_valid").as_py())
+
+    @property
+    def known(self) -> int:
+        """The number of values that are not null."""
+        return int(len(self.values) - self.values.null_count)
+
+    @property
+    def is_unique(self) -> bool:
+        """Whether every row has a value of its own."""
+        return bool(self.distinct == len(self.values) > 0)
+
+    @property
+    def is_key(self) -> bool:
+        """Whether it can be the key of an entity."""
+        return self.dtype in ("str", "int")
+
+    @property
+    def has_years(self) -> bool:
+        """Whether its values are numbers that may be years."""
+        return self.dtype in ("int", "float") and are_years(self.values)
+
+    @cached_property
+    def times(self) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
+        """The values of a time in UTC µs, without nulls."""
+        return np.asarray(self.values.drop_null().cast(pa.int64()))
+
+
+@dataclass(frozen=True, slots=True)
+class Table:
+    """A table of a project, from one or more files.
+
+    ``left_out`` has the columns that cannot be read, with the reasons. ``zone`` was assumed for
+    times without one. ``headers`` has the columns' names as the files spell them. ``notes`` tell
+    the user what was decided while reading, such as leaving out a row of totals.
+    ``unread_times`` may be times, but were not read as such. ``steps`` lead from the files to it.
+    ``local_zone`` is the time zone that the user named or the file stores, if any.
+    ``changes`` says what was added to it before its links were followed. ``file_rows`` has the
+    number of rows from each of the ``files``. ``scientific`` names a cell such as 4.1E+12 for each
+    column of floats that has one.
+    """
+
+    name: str
+    path: Path
+    columns: Mapping[str, Column]
+    left_out: Mapping[str, str]
+    format: Format
+    zone: str = ""
+    headers: Mapping[str, str] = field(default_factory=dict)
+    notes: Sequence[str] = ()
+    files: Sequence[Path] = ()
+    unread_times: Sequence[UnreadTime] = ()
+    local_zone: str = ""
+    steps: Steps = ()
+    changes: Sequence[str] = ()
+    file_rows: Sequence[int] = ()
+    scientific: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def rows(self) -> int:
+        """The number of rows that were read."""
+        return max((len(column.values) for column in self.columns.values()), default=0)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all rows were read, and not only the first of a very large table."""
+        size = sum(column.values.nbytes for column in self.columns.values())
+        return self.rows < MOST_ROWS or size < 0.9 * MOST_BYTES
+
+    def schema(self) -> dict[str, DType]:
+        """The columns with their types."""
+        return {name: column.dtype for name, column in self.columns.items()}
+
+    def copy_to(self, folder: Path) -> None:
+        """Copies the table's files into a project's data folder, where ``deploy`` finds them."""
+        if len(self.files) == 1 and not is_partition(self.files[0].absolute().parent):
+            shutil.copyfile(self.files[0], folder / f"{self.name}{''.join(self.files[0].suffixes)}")
+            return
+        for path, relative in zip(self.files, self.relative_paths(), strict=True):
+            copy = folder / self.name / relative
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(path, copy)
+
+    def relative_paths(self) -> list[Path]:
+        """The paths of the files below their common folder."""
+        paths = [Path(os.path.abspath(path)) for path in self.files]
+        root = Path(os.path.commonpath([path.parent for path in paths]))
+        while is_partition(root):  # such folders are columns
+            root = root.parent
+        return [path.relative_to(root) for path in paths]
+
+    def with_note(self, note: str) -> Table:
+        """The table with one more note for the user."""
+        return replace(self, notes=[*self.notes, note])
+
+    def as_one_series(self) -> Table:
+        """The table with a column that has the same text in all rows.
+
+        The history of an entity needs its key.
+        """
+        same = Column(SERIES, "str", pa.array([SERIES] * self.rows))
+        steps = (*self.steps, AddConstant(SERIES))
+        return replace(self, columns={SERIES: same, **self.columns}, steps=steps)
+
+
+def read_tables(
+    paths: Iterable[Path],
+    format: Format,
+    time: str | Sequence[str] = "",
+    predict: str = "",
+    codes: Sequence[str] = (),
+) -> list[Table]:
+    """The tables in files and folders; see ``table_files``.
+
+    ``time`` and ``predict`` are the columns that the user named, if any; numbers in the first are
+    read as times. The columns ``codes`` are text unless they have only integers. Raises NotFound
+    for a missing path, and BadInput for files that cannot be read or whose values are ambiguous.
+    """
+    groups = table_files(paths, format)
+    names = [group.name for group in groups]
+    for name in names:
+        if names.count(name) > 1:
+            raise BadInput(f"two files would become the table {name}", "Rename one of them.")
+    if not groups:
+        raise BadInput("there are no data files", "Name them with --data.")
+    times = [time] if isinstance(time, str) else time
+    return [
+        _read(each, format, _naming(each, *times), _naming(each, predict), _naming(each, *codes))
+        for each in groups
+    ]
+
+
+def _naming(group: TableFiles, *spellings: str) -> IsNamed:
+    return lambda raw: any(
+        may_name(spelling, group.name, group.path, raw.name, raw.header) for spelling in spellings
+    )
+
+
+def _read(
+    group: TableFiles, format: Format, is_time: IsNamed, is_outcome: IsNamed, is_code: IsNamed
+) -> Table:
+    files = group.files
+    if not any(file.kind == "workbook" for file in files):
+        format = replace(format, sheet=None)
+    raws = raw_columns(files, format)
+    for raw in raws:
+        raw.is_code = is_code(raw)
+        require_one_decimal_sign(raw)
+    require_one_encoding(raws, format.encoding)
+    inferred = table_types(raws, format, is_time, is_outcome)
+    findings, notes = inferred.findings, inferred.notes
+    times = [name for name, finding in findings.items() if finding.dtype == "time"]
+    reading, zone_notes = with_utc_columns(group.name, times, inferred.format)
+    notes += zone_notes
+    stored_zone = _stored_zone(raws)
+    samples = {raw.name: time_samples(raw) for raw in raws if raw.name in times}
+    optional, scientific = [], {}
+    for raw in raws:
+        notes += spelling_notes(raw, findings[raw.name], reading.zone or "UTC")
+        notes += [f"Check: {text}." for text in header_remarks(raw.headers)]
+        notes += damaged_code_notes(raw, findings[raw.name])
+        if findings[raw.name].dtype == "float" and (cell := first_cell(raw, SCIENTIFIC)):
+            scientific[raw.name] = cell
+        raw.parts, raw.typed = [], []  # frees memory for the typed rows
+        if findings[raw.name].dtype and (lacking := _files_without(raw, files)):
+            if 2 * len(lacking) > len(files) and not (is_time(raw) or is_outcome(raw)):
+                why = f"only {len(raw.files)} of the {len(files)} files have it"
+                findings[raw.name] = Finding(None, why)
+            else:
+                optional.append(raw.name)
+                more = f" and {len(lacking) - 1} more" if lacking[1:] else ""
+                notes.append(f"{raw.name} is empty for {lacking[0].name}{more}: no such column.")
+    by_file, final, remarks = _typed(files, findings, reading, optional)
+    rows = pa.concat_tables(by_file.values())
+    notes += other_zone_notes(group.name, times, final)
+    notes += [f"Check: {text}." for text in range_remarks(by_file)]
+    for name in (name for name in samples if name in rows.column_names):
+        notes += reading_notes(group.name, name, samples[name], rows[name])
+        notes += clock_notes(group.name, name, rows[name], final.zone or "UTC")
+    for file in (file for file in files if file.path in by_file):
+        notes += huge_number_notes(file.name, by_file[file.path])
+        notes += fractional_id_notes(file.name, by_file[file.path])
+    notes += unread_part_notes(files, format)
+    if len(files) > 1:
+        first, last = files[0].name, files[-1].name
+        notes.insert(0, f"{group.name} is one table of {len(files)} files, {first} to {last}.")
+    # What read_as= does is already in the notes, with the values.
+    notes += [f"{text}." for text in remarks.texts() if "read_as=" not in text]
+    return Table(
+        group.name,
+        group.path,
+        columns={
+            name: Column(name, finding.dtype, rows.column(name).combine_chunks())
+            for name, finding in findings.items()
+            if finding.dtype
+        },
+        left_out={name: finding.why for name, finding in findings.items() if not finding.dtype},
+        format=final,
+        zone="" if final.times == reading.times else "UTC",
+        local_zone=format.zone or stored_zone,
+        headers={raw.name: raw.header for raw in raws},
+        notes=notes,
+        files=[file.path for file in files],
+        unread_times=inferred.unread_times,
+        steps=(Read(group.name),),
+        file_rows=[len(by_file.get(file.path, ())) for file in files],
+        scientific=scientific,
+    )
+
+
+def _stored_zone(raws: Sequence[RawColumn]) -> str:
+    """The region, such as Asia/Tokyo, in the types of a table's times; "" unless they agree."""
+    zones = {getattr(part.type, "tz", None) for raw in raws for part in raw.typed} - {None}
+    zone = str(zones.pop()) if len(zones) == 1 else ""
+    return zone if "/" in zone else ""
+
+
+def _files_without(raw: RawColumn, files: Sequence[DataFile]) -> list[DataFile]:
+    """The files that lack a column. JSON leaves out fields that have no value."""
+    having = {file.path for file in raw.files}
+    return [file for file in files if file.path not in having and file.kind != "json"]
+
+
+def _typed(
+    files: Sequence[DataFile], findings: dict[str, Finding], format: Format, optional: Sequence[str]
+) -> tuple[dict[Path, pa.Table], Format, Remarks]:
+    """The first rows by file as ``ingest`` will read them, the format for that, and its remarks.
+
+    Times without a zone are taken as UTC. A column that cannot be read after all loses its type in
+    ``findings``.
+    """
+    while True:
+        types = {name: finding.dtype for name, finding in findings.items() if finding.dtype}
+        if not types:
+            raise BadInput(f"{files[0].name} has no rows that can be read", _why_not(findings))
+        format = replace(
+            format,
+            units={name: findings[name].unit for name in types if findings[name].unit},
+            read_as={name: findings[name].read_as for name in types if findings[name].read_as},
+            optional=[name for name in optional if name in types],
+        )
+        remarks = Remarks()
+        try:
+            pieces: dict[Path, list[pa.Table]] = {}
+            for path, piece in _first_rows(files, types, format, remarks):
+                pieces.setdefault(path, []).append(piece)
+            return {path: pa.concat_tables(each) for path, each in pieces.items()}, format, remarks
+        except BadColumn as error:
+            is_time = types.get(error.column) == "time"
+            if isinstance(error, Unclear) and is_time and format.times is None:
+                format = replace(format, times="UTC")
+            elif error.column not in types or (isinstance(error, Unclear) and not is_time):
+                raise
+            else:
+                findings[error.column] = Finding(None, f"{error.what}. {error.hint}".strip())
+
+
+def _why_not(findings: Mapping[str, Finding]) -> str:
+    for name, finding in findings.items():
+        if finding.why != NO_VALUES:
+            return f"Column {name}: {finding.why}"
+    return "Check that it was written completely."
+
+
+def _first_rows(
+    files: Sequence[DataFile], types: Mapping[str, DType], format: Format, remarks: Remarks
+) -> Iterator[tuple[Path, pa.Table]]:
+    count = size = 0
+    for file in files:
+        for piece in replace(TypedRows.of(file, types, format), remarks=remarks).tables():
+            yield file.path, piece
+            count, size = count + piece.num_rows, size + piece.nbytes
+            if count >= MOST_ROWS and size >= MOST_BYTES:
+                return

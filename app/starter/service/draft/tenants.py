@@ -1,0 +1,231 @@
+"""Finds ids that are only unique within a tenant, as when each store numbers its customers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.guidance import FILE, ColumnName, Guidance
+from tondo.app.starter.service.draft.id_scopes import IdScopes
+from tondo.app.starter.service.draft.ids import as_key, is_named_id
+from tondo.app.starter.service.draft.key_names import (
+    is_own_key,
+    names_a_person,
+    names_an_entity,
+    stem,
+)
+from tondo.app.starter.service.draft.links import Link, Links
+from tondo.app.starter.service.draft.measures import group_codes, is_unique
+from tondo.app.starter.service.draft.steps import AddTime
+from tondo.app.starter.service.draft.tables import Column, Table
+
+_MOST_TRIED, _MOST_NAMED = 8, 3
+
+
+@dataclass(frozen=True, slots=True)
+class _Candidate:
+    """A column that may be the tenant of a key, with the evidence for that, if any."""
+
+    key: ColumnName
+    tenant: str
+    why: str = ""
+    is_certain: bool = False
+
+    @property
+    def option(self) -> str:
+        return f"--within {'.'.join(self.key)}={self.tenant}"
+
+
+class Tenants:
+    """Records the tenant of each key in ``links``, and links the tenants' columns too.
+
+    ``notes`` say what was decided.
+    """
+
+    def __init__(
+        self, tables: Sequence[Table], links: Links, predicted: ColumnName, guidance: Guidance
+    ) -> None:
+        self.notes: list[str] = []
+        self._settled: set[ColumnName] = set()
+        self._tables = {table.name: table for table in tables}
+        self._links, self._predicted, self._guidance = links, predicted, guidance
+        main = self._tables[predicted[0]]
+        ids = [n for n, c in main.columns.items() if n in guidance.key or is_named_id(as_key(c))]
+        keys = {*links.columns(), *guidance.within, *guidance.ids, *((main.name, n) for n in ids)}
+        for columns in sorted({links.same_keys(key) for key in keys - {predicted}}):
+            if self._decide(columns):
+                self._settled.update(columns)
+        self._drop_shortcuts()
+
+    def assumptions(self, keys: Iterable[ColumnName]) -> Iterator[str]:
+        """States that each key has no tenant, unless the data or the user has settled that."""
+        settled = {*self._settled, *((t, name) for (t, _), name in self._links.tenants.items())}
+        for key in keys:
+            if key in settled or key[1] not in self._tables[key[0]].columns:
+                continue
+            columns = self._links.same_keys(key)
+            settled.update(columns)
+            if text := next(
+                filter(None, map(self._assumption, dict.fromkeys([key, *columns]))), ""
+            ):
+                yield text
+
+    def _assumption(self, key: ColumnName) -> str:
+        table, name = self._tables[key[0]], key[1]
+        if not self._column(key).is_key or self._column(key).is_unique:
+            return ""
+        tenants = {column.name: column for column in self._possible_tenants(key, lasts=False)}
+        # There may be more stores than any of them has customers.
+        tenants |= {
+            column.name: column
+            for column in map(as_key, table.columns.values())
+            if is_named_id(column) and column.distinct <= table.rows / 2
+            if column.name != name and not names_a_person(column.name)
+            if (table.name, column.name) != self._predicted
+        }
+        possible = [
+            column
+            for column in tenants.values()
+            if (scopes := IdScopes(table, name, group_codes([column.values]))).is_shared
+            if not scopes.agrees
+        ]
+        if not possible:
+            return ""
+        names = [each.name for each in possible if is_named_id(each) or each.dtype == "str"]
+        option = f"--within {table.name}.{name}="
+        if len(names) == 1:
+            return (
+                f"Each {name} means the same in every {names[0]}. If not, add {option}{names[0]}."
+            )
+        scope = f", whatever their {' or '.join(names[:_MOST_NAMED])}" if names else ""
+        return (
+            f"Each {name} means the same in all rows{scope}. If it is only unique within another "
+            f"column, add {option}COLUMN."
+        )
+
+    def _decide(self, columns: Sequence[ColumnName]) -> bool:
+        """Decides for the key with these columns; returns False if there is no evidence."""
+        for key in columns:
+            if (tenant := self._guidance.within.get(key)) is not None:
+                if tenant not in ("", FILE):
+                    self._apply(_Candidate(key, tenant), columns)
+                return True
+        most = max(self._column(key).distinct for key in columns)
+        if any(
+            self._column(key).is_unique and (_is_own(key) or self._column(key).distinct == most)
+            for key in columns
+        ):
+            return True
+        candidates = [each for key in columns for each in self._candidates(key, columns)]
+        if not candidates:
+            return False
+        best = max(candidates, key=lambda each: each.is_certain)
+        name, tenant = best.key[1], best.tenant
+        question = f"Does each {tenant} have its own {name} values? {best.why}."
+        if answer := best.is_certain or self._guidance.decides(question):
+            self._apply(best, columns)
+        elif answer is None:
+            self.notes.append(
+                f"Check: rows with the same {name} are merged, whatever their {tenant}. "
+                f"{best.why}. If each {tenant} has its own {name} values, add {best.option}."
+            )
+        return True
+
+    def _column(self, key: ColumnName) -> Column:
+        return as_key(self._tables[key[0]].columns[key[1]])
+
+    def _candidates(self, key: ColumnName, columns: Sequence[ColumnName]) -> Iterator[_Candidate]:
+        table, name = self._tables[key[0]], key[1]
+        is_main = table.name == self._predicted[0]
+        lasts = any(names_an_entity(each) for _, each in columns)
+        is_list = _is_own(key) or (names_a_person(name) and not is_main)
+        for column in self._possible_tenants(key, lasts=lasts):
+            tenant, is_id = column.name, is_named_id(column)
+            scopes = IdScopes(table, name, group_codes([column.values]))
+            if not scopes.is_shared or scopes.agrees:
+                continue
+            others = [each for each, _ in columns if each != table.name]
+            is_common = any(self._counterpart(table.name, tenant, each) for each in others)
+            if is_main and set(self._guidance.key) == {tenant, name} and not scopes.is_unique:
+                yield _Candidate(key, tenant, "Both are named by --key", is_certain=True)
+            elif scopes.is_unique:
+                if is_list and (others or is_id):
+                    why = f"In {table.name}, only both together identify a row"
+                    is_alone = not (others or lasts) and bool(stem(name))
+                    yield _Candidate(key, tenant, why, is_common or is_alone)
+            elif attributes := scopes.attributes(over_time=lasts):
+                why = f"In {table.name}, only both together determine {attributes[0]}"
+                is_strong = names_an_entity(tenant) or len(attributes) > 1
+                if event_time(table) in attributes:  # as for any two keys that rarely meet twice
+                    is_strong = scopes.counts_events
+                yield _Candidate(key, tenant, why, is_strong and bool(event_time(table) or is_id))
+            elif is_common and not is_main and (levels := scopes.levels()):
+                why = f"In {table.name}, {levels[0]} is only alike in rows that share both"
+                # The same item may well have an unrelated stock in each store.
+                is_strong = names_a_person(name) or not is_id
+                is_everywhere = all(self._counterpart(table.name, tenant, each) for each in others)
+                yield _Candidate(key, tenant, why, is_strong and is_everywhere)
+            elif (is_id or column.dtype == "str") and scopes.has_own_ranges:
+                yield _Candidate(key, tenant, f"The numbering starts again in each {tenant}")
+
+    def _possible_tenants(self, key: ColumnName, *, lasts: bool) -> list[Column]:
+        """The columns that may be tenants, ids first. A period is none for a key that ``lasts``."""
+        table, size = self._tables[key[0]], self._column(key).distinct
+        periods = {n for step in table.steps if isinstance(step, AddTime) for _, n in step.parts}
+        columns = [
+            column
+            for column in map(as_key, table.columns.values())
+            if column.is_key and column.name not in (key[1], self._predicted[1])
+            if (table.name, column.name) not in self._guidance.unlinked
+            if not (names_a_person(column.name) and not _is_own(key) and column.distinct > size / 2)
+            if column.distinct > 1 and column.known >= 0.9 * table.rows
+            if column.distinct < size or (_is_own(key) and is_named_id(column))
+            if not (lasts and (column.has_years or column.name in periods))
+        ]
+        columns.sort(key=lambda c: (not is_named_id(c), c.dtype != "str", c.distinct))
+        return columns[:_MOST_TRIED]
+
+    def _counterpart(self, table: str, tenant: str, other: str) -> str:
+        """The column that has the tenants of ``table`` in another table, or ""."""
+        linked = [name for each, name in self._links.same_keys((table, tenant)) if each == other]
+        has_namesake = tenant in self._tables[other].columns and (other, tenant) != self._predicted
+        if has_namesake and self._column((other, tenant)).is_key:
+            return tenant
+        return linked[0] if len(linked) == 1 else ""
+
+    def _apply(self, candidate: _Candidate, columns: Sequence[ColumnName]) -> None:
+        links, (table, name), tenant = self._links, candidate.key, candidate.tenant
+        tenants = {key: self._counterpart(table, tenant, key[0]) for key in columns}
+        links.tenants |= {key: column for key, column in tenants.items() if column}
+        note = f"{table}.{name} is only unique within its {tenant}, so both together are the key."
+        undo = f" {candidate.why}. If that is wrong, add --within {table}.{name}=none."
+        self.notes.append(note + undo if candidate.why else note)
+        for link in [each for each in links.certain if each.source in tenants]:
+            ends = [(key[0], tenants[key]) for key in (link.source, link.target)]
+            if lacking := [each for each, column in ends if not column]:
+                why = f"{lacking[0]} has no {tenant} to say which {name} is meant"
+                links.certain.remove(link)
+                links.mismatched[link] = why
+                self.notes.append(f"Check: {why}, so it is not linked by that. Add that column.")
+            elif Link(ends[0], ends[1]) not in links.certain:
+                links.certain.append(Link(ends[0], ends[1]))
+
+    def _drop_shortcuts(self) -> None:
+        """Unlinks tables that share only a tenant, if real keys connect them another way."""
+        links = self._links
+        tenants = {(key[0], tenant) for key, tenant in links.tenants.items()}
+        shortcuts = [
+            link
+            for link in links.certain
+            if {link.source, link.target} <= tenants and link not in links.named
+            if len(links.between(link.source[0], link.target[0])) == 1
+            if not any(is_unique(self._tables[t], [n]) for t, n in (link.source, link.target))
+        ]
+        rest = replace(links, certain=[link for link in links.certain if link not in shortcuts])
+        needed = [k for k in shortcuts if k.target[0] not in rest.reachable(k.source[0])]
+        links.certain = [*rest.certain, *needed]
+
+
+def _is_own(key: ColumnName) -> bool:
+    return is_own_key(key[1], key[0])

@@ -1,0 +1,43 @@
+"""Names the texts that a model reads as categories although they have an order or parts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.ids import is_named_id
+
+_FEW_VALUES = 20
+_DURATION = r"^\s*(-?\d+ days?,? \+?|\d+\.|-)?\d+:\d\d|^PT?\d[\d.YMWDTH]*[DHMS]$"
+_HAS_PARTS = r"\d|[,;|{\[]"
+
+
+def text_feature_notes(choices: Choices) -> Iterator[str]:
+    """A warning for each column of durations, and one line for the other such texts."""
+    columns = {name: choices.main.columns[name] for name in choices.inputs}
+    for facts in choices.facts:
+        columns |= {f"{facts.table.name}.{n}": facts.table.columns[n] for n in facts.features}
+    others = []
+    for name, column in columns.items():
+        if column.dtype != "str" or is_named_id(column) or not column.known:
+            continue
+        texts = column.values.drop_null().unique()
+        durations, compounds = (
+            texts.filter(pc.match_substring_regex(texts, each)) for each in (_DURATION, _HAS_PARTS)
+        )
+        example = (compounds if len(compounds) else texts)[0].as_py()[:40]
+        values = f"{len(texts):,} values such as {example!r}"
+        if 2 * len(durations) > len(texts):
+            yield (
+                f"Check: {name} has {values}, which are read as unordered categories. If they are "
+                "durations or times of day, store them as seconds, and run init again."
+            )
+        elif 2 * len(compounds) > len(texts) or len(texts) > _FEW_VALUES:
+            others.append(f"{name} ({values})")
+    if others:
+        yield (
+            f"Read as unordered categories: {', '.join(others)}. For the model to see a number or "
+            "a part of a text, give that its own column."
+        )

@@ -1,0 +1,264 @@
+"""Recognizes columns of times in text and in numbers, and the order of day and month."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.damaged_cells import first_cell
+from tondo.app.starter.service.draft.findings import MOSTLY, RARE, Finding, Values
+from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.features.durations import DAY
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.column import BadColumn, Column, Unclear
+from tondo.features.reading.format import ORDERS, SERIAL, UNITS
+from tondo.features.reading.names import is_named_like_an_id
+from tondo.features.reading.stamps import are_stamps
+from tondo.training.package.arrays import Floats
+
+_PROVEN_ORDERS = (r"^(1[3-9]|[23]\d)[-/.]\d\d?[-/.]\d{4}", r"^\d\d?[-/.](1[3-9]|[23]\d)[-/.]\d{4}")
+_TURNED = r"^\s*(?:\pL{3,10}[.,]* )?\d{1,2}[-/.]\d{1,2}[-/.](?:\d{4}|\d\d)(?:$|[ ,T])"
+_DATE = (
+    rf"{_TURNED}|^\s*(?:\pL{{3,10}}[.,]* )?\d{{4}}[-/.]\d{{1,2}}[-/.]\d{{1,2}}(?:$|\D)"
+    r"|^\s*(?:19|20)\d\d-\d\d\s*$|^\s*\d{8}T\d{6}|^\d{4}[年년] ?\d\d?[月월] ?\d\d?[日일]"
+    r"|(?i)^[\pL\d.,/ -]{0,20}(?:jan|feb|fév|mar|mär|apr|avr|abr|ma[iy]|ju[nli]|aug|ago|aoû"
+    r"|sep|o[ck]t|nov|d[eéi][cz])\pL*\.?[-/, ]*(?:de )?'?\d\d?"
+)
+_DATE_NAME = re.compile(
+    r"(?<!to_)(?<!up)(?<!candi)date|datum|fecha|timestamp|(?<!per)_day$|^day$|_(at|on|dt|ts)$"
+    r"|^(at|dt|ts|dob|when|created|updated|modified)$|^(valid|effective)_(from|to|until)$"
+)
+_TIME_NAME = re.compile(r"time|epoch|unix")
+"""Names of times that are also used for durations."""
+_SERIALS = (3_654, 73_051)
+_RECENT_SERIALS = (36_526, 51_136)
+"""Day numbers of spreadsheets: 1910 to 2100, and 2000 to 2040."""
+_RECENT_SECONDS = (946_684_800, 2_208_988_800)
+_OPEN_DATES = (1753_01_01, 1899_12_30, 2100_01_01, 2100_12_31, 2999_12_31, 4712_12_31, 9999_12_31)
+_OPEN_ENDS = (
+    (*_SERIALS, [2_958_465]),
+    (1900e4, 2100e4, [*_OPEN_DATES]),
+    (1900e10, 2100e10, [day * 10**6 + time for day in _OPEN_DATES for time in (0, 23_59_59)]),
+)
+"""The range of real times in each notation, and the numbers for "always" and "forever"."""
+_PLACEHOLDER = r"^(0|-1|10101|[2-9]999\d{4}|9{6,}|253402\d{6}(\d{3})*|9223372036854775807)$"
+_YEARS = (1_500, 2_200)
+_FEWEST_DAYS, _FEWEST_ROWS = 20, 100
+_FAR = 5
+"""How many times the span of other values a time must be away from them to be a mistake."""
+
+
+def is_like_dates(values: Values) -> bool:
+    """Whether most values look like dates."""
+    return values.share(_DATE) >= MOSTLY
+
+
+def are_years(numbers: pa.Array) -> bool:
+    """Whether nearly all numbers may be years."""
+    known = np.asarray(numbers.drop_null().cast(pa.float64(), safe=False))
+    return bool(len(known) and ((known >= _YEARS[0]) & (known < _YEARS[1])).mean() >= 1 - RARE)
+
+
+def date_order(columns: Sequence[tuple[RawColumn, Column, Values]]) -> tuple[str | None, str]:
+    """The order of dates such as 01/02/2025 that a table's values prove, and a note about it.
+
+    Returns None if it has no such dates. Raises BadInput if several orders fit, or none fits all.
+    """
+    orders, example = set(ORDERS), None
+    for raw, column, values in columns:
+        if values.share(_TURNED) == 0 or not (fitting := _fitting_orders(column, values)):
+            continue
+        if len(fitting) == len(ORDERS) and values.share(_TURNED) < 1 - MOSTLY:
+            continue  # a few mistakes among dates of another form
+        text = values.texts.filter(pc.match_substring_regex(values.texts, _TURNED))[0].as_py()
+        example = example or (raw, text)
+        if not orders & fitting:
+            raise BadInput(
+                f"{raw.place_of(text)}: {raw.name} has dates such as {text!r} in another order "
+                f"than {example[0].name}",
+                "Write all dates in the same order, or as 2025-01-31.",
+            )
+        orders &= fitting
+    if example is None:
+        return None, ""
+    raw, text = example
+    if len(orders) > 1:
+        options = " or ".join(f"--dates {order}" for order in ORDERS if order in orders)
+        raise BadInput(
+            f"{raw.place_of(text)}: {raw.name} is {text!r}, which can be read in several ways",
+            f"Say which comes first with {options}.",
+        )
+    (order,) = orders
+    return order, f"Dates such as {text!r} are read {order}: see dates= in definitions.py."
+
+
+def readings(
+    column: Column, values: Values
+) -> dict[str, np.ndarray[tuple[int], np.dtype[np.int64]]]:
+    """The distinct times in each order that fits; none if the order does not matter."""
+    times = {}
+    for order in sorted(_fitting_orders(column, values)) if values.share(_TURNED) >= MOSTLY else ():
+        ordered = replace(column, format=replace(column.format, dates=order))
+        times[order] = _micros(ordered, values.without(_mistakes(ordered, values)[0]))
+    is_same = len(times) > 1 and len({each.tobytes() for each in times.values()}) == 1
+    return {} if is_same else times
+
+
+def _fitting_orders(column: Column, values: Values) -> set[str]:
+    """The orders in which the fewest values are invalid."""
+    mistakes, spans = {}, {}
+    for order in ORDERS:
+        ordered = replace(column, format=replace(column.format, dates=order))
+        errors, are_few = _mistakes(ordered, values)
+        if are_few:
+            mistakes[order] = len(errors)
+            spans[order] = np.ptp(_micros(ordered, values.without(errors)))
+    # Nearly every 13/06/26 is also a valid date in 2013, but then the days become years.
+    others = [span for order, span in spans.items() if order != "year-first"]
+    if others and spans.get("year-first", 0) > _FAR * min(others):
+        del mistakes["year-first"]
+    return {order for order, count in mistakes.items() if count == min(mistakes.values())}
+
+
+def _mistakes(column: Column, values: Values) -> tuple[dict[str, BadColumn], bool]:
+    return values.mistakes(lambda texts: cast_column(column, texts, "time"))
+
+
+def _micros(column: Column, texts: pa.Array) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
+    return np.asarray(cast_column(column, texts, "time").cast(pa.int64()))
+
+
+def as_times(raw: RawColumn, column: Column, values: Values, *, is_required: bool) -> Finding:
+    """How to read a column that looks like dates.
+
+    Raises BadInput if it ``is_required`` and cannot be read.
+    """
+    errors, are_few = _mistakes(column, values)
+    if are_few:
+        finding = Finding("time")
+        finding.read_as_empty(raw, [*errors, *values.placeholders], "not a time")
+        far = _far_from_others(column, values, values.without(errors))
+        finding.read_as_empty(raw, far, "far from all other times")
+        return finding
+    text = next(iter(errors))
+    what = f"{raw.place_of(text)}: {raw.name} is {text!r}, which cannot be read as a time"
+    hint = "Write times like 2025-01-31 or 2025-01-31T10:00:00+01:00."
+    day_first, month_first = (first_cell(raw, pattern) for pattern in _PROVEN_ORDERS)
+    if day_first and month_first:
+        what = f"the dates have two orders: {day_first}, but {month_first}"
+    elif column.format.dates in ORDERS and re.match(r"\s*\d\d?\D\d", text):
+        hint = f"Check --dates {column.format.dates}, or write times like 2025-01-31."
+    if is_required:
+        raise BadInput(what, hint)
+    if _DATE_NAME.search(raw.name) or _TIME_NAME.search(raw.name):
+        return Finding(None, f"{what}. {hint}", error=BadInput(what, hint))
+    return Finding("str", notes=[f"{what}, so the column is read as text."])
+
+
+def _far_from_others(column: Column, values: Values, texts: pa.Array) -> list[str]:
+    """The first or last time if its year is probably mistyped, such as 2062 for 2026."""
+    if len(texts) < _FEWEST_DAYS or values.rows < _FEWEST_ROWS:
+        return []
+    times = _micros(column, texts)
+    order = np.argsort(times)
+    reach = max(_FAR * int(times[order[-2]] - times[order[1]]), 300 * DAY)
+    ends = [
+        end for end, near in (order[:2], order[:-3:-1]) if abs(times[end] - times[near]) > reach
+    ]
+    far = [texts[int(end)].as_py() for end in ends]
+    # 9999-12-31 and 2999-12-31 mean "until further notice".
+    return [text for text in far if values.rows_with([text]) == 1 and "999" not in text]
+
+
+def numbers_as_times(
+    name: str, column: Column, numbers: pa.Array, *, is_required: bool
+) -> Finding | None:
+    """Recognizes 20250131, seconds since 1970 and a spreadsheet's day numbers; None for others.
+
+    As amounts and ids can look the same, the column's name or the order of its values must also
+    suggest times. If that is not so but they may be, the finding has no type and only a note.
+    """
+    known = numbers.drop_null().cast(pa.float64(), safe=False).to_numpy(zero_copy_only=False)
+    known = known[~np.isnan(known)]
+    if not len(known) or (is_named_like_an_id(name) and not is_required and "date" not in name):
+        return None
+    is_date = is_required or _DATE_NAME.search(name) is not None
+    is_time = is_date or _TIME_NAME.search(name) is not None
+    low, high = _range_of_real_times(known)
+    if _SERIALS[0] <= low and high < _SERIALS[1] and not (is_required and column.format.unit):
+        is_recent = _RECENT_SERIALS[0] <= low and high < _RECENT_SERIALS[1]
+        if column.format.dates == SERIAL and is_time:
+            return Finding("time", is_serial=True)
+        if column.format.dates in (None, SERIAL) and is_date and (is_required or high > 30_000):
+            note = f"Numbers in {name} are read as a spreadsheet's dates."
+            return Finding("time", is_serial=True, notes=[note])
+        return _unsure(name, "a spreadsheet's dates") if is_recent else None
+    if is_required and column.format.unit:
+        return Finding("time")
+    is_written_out = any(1900e4 * size <= low and high < 2100e4 * size for size in (1, 1e6))
+    stamps = are_stamps(numbers)
+    has_stamps = not column.format.unit and stamps.true_count == len(known)
+    is_written_out = is_written_out or has_stamps
+    first, last = _RECENT_SECONDS
+    is_recent = any(first * size <= low and high < last * size for size in UNITS.values())
+    if not (is_written_out or is_recent or is_date):
+        return None
+    # Dates such as 950324 depend on the order of their parts, and are read by read_short_times.
+    if high < 1e8 and not (is_written_out or column.format.unit or column.format.dates == SERIAL):
+        return None
+    try:
+        times = _micros(column, numbers.filter(pc.equal(numbers, numbers)))
+    except BadColumn as error:
+        if not (has_stamps and isinstance(error, Unclear)):
+            return None
+        if is_time:
+            raise
+        return _unsure(name, "times")
+    if is_time:
+        return Finding("time")
+    has_many_days = len(np.unique(times // DAY)) >= _FEWEST_DAYS
+    # Other numbers of eight digits are not all valid dates, and amounts are not in ascending order.
+    if has_many_days and (is_written_out or np.all(np.diff(known) >= 0)):
+        return Finding("time", notes=[f"Numbers in {name} are read as times."])
+    return _unsure(name, "times")
+
+
+def _range_of_real_times(numbers: Floats) -> tuple[float, float]:
+    """The least and the greatest number, apart from open ends that a load can read."""
+    for first, last, ends in _OPEN_ENDS:
+        others = numbers[~np.isin(numbers, ends)]
+        if len(others) and first <= others.min() and others.max() < last:
+            return others.min(), others.max()
+    return numbers.min(), numbers.max()
+
+
+def are_placeholders(numbers: pa.Array) -> pa.Array:
+    """Which numbers are what databases write for "no time", however many rows have them."""
+    texts = numbers.cast(pa.int64(), safe=False).cast(pa.string())
+    return pc.match_substring_regex(texts, _PLACEHOLDER).fill_null(False)
+
+
+def odd_numbers(numbers: pa.Array) -> pa.Array:
+    """The numbers that cannot be times like most others, such as 0 or 20251340."""
+    distinct = numbers.drop_null().unique()
+    middle = pc.approximate_median(numbers).as_py()
+    sizes = distinct.cast(pa.float64(), safe=False)
+    is_odd = pc.or_(pc.less(sizes, middle / 5), pc.greater(sizes, middle * 5))
+    if 1900e4 <= middle < 2100e4:
+        texts = distinct.cast(pa.string())
+        days = pc.strptime(texts, "%Y%m%d", "s", error_is_null=True)
+        is_odd = pc.not_equal(pc.strftime(days, "%Y%m%d"), texts).fill_null(True)
+    if (stamps := are_stamps(distinct)).true_count:
+        is_odd = pc.invert(stamps)
+    return distinct.filter(is_odd)
+
+
+def _unsure(name: str, what: str) -> Finding:
+    note = f"{name} is read as numbers. If they are {what}, add --time {name}."
+    return Finding(None, f"the numbers in {name} may be {what}", notes=[note])

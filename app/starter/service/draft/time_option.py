@@ -1,0 +1,163 @@
+"""The option --time, and the question that it answers when a table's time is in doubt."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.clock_times import with_named_time_of_day, with_time_of_day
+from tondo.app.starter.service.draft.column_names import find_column, find_table, may_name
+from tondo.app.starter.service.draft.composed_times import (
+    with_linked_time,
+    with_main_time,
+    with_named_parts,
+)
+from tondo.app.starter.service.draft.event_times import event_time
+from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
+from tondo.app.starter.service.draft.routes import time_of_events
+from tondo.app.starter.service.draft.tables import Table
+
+
+@dataclass(frozen=True, slots=True)
+class TimeChoice:
+    """``column`` is the event time of the table to learn from, or "" if it has none.
+
+    ``timeless`` has the tables of which the user says that they have no time.
+    """
+
+    column: str
+    timeless: frozenset[str]
+
+    def require_certain(self, table: Table, *, is_main: bool) -> None:
+        """Raises BadInput if a table that is used without a time may have one after all."""
+        doubts = [each for each in table.unread_times if not (is_main and each.may_be_category)]
+        if table.name in self.timeless or not doubts:
+            return
+        unread = doubts[0]
+        option = "none" if is_main else shlex.quote(f"{table.name}=none")
+        effect = "the model is tested on random rows" if is_main else "all its rows count"
+        raise BadInput(
+            unread.problem,
+            f"{unread.hint('' if is_main else table.name)} If {table.name} has no time, add "
+            f"--time {option}; then {effect}.",
+        )
+
+
+def named_columns(options: Sequence[str]) -> list[str]:
+    """Those of the options that name a column."""
+    return [text for text in options if not _is_none(text)]
+
+
+def read_time_options(
+    options: Sequence[str],
+    tables: Sequence[Table],
+    predicted: ColumnName,
+    guidance: Guidance,
+    *,
+    is_forecast: bool,
+) -> tuple[list[Table], TimeChoice]:
+    """Resolves ``[TABLE.]COLUMN``, parts such as ``DATE,TIME`` or ``YEAR,MONTH``, and ``none``.
+
+    ``TABLE=none`` is for a linked table. The tables are returned with a column for each time that
+    is held in parts. Raises BadInput.
+    """
+    by_name = {table.name: table for table in tables}
+    main = by_name[predicted[0]]
+    times: dict[str, str] = {}
+    for text in dict.fromkeys(options):
+        if _is_none(text):
+            spelling = text.rpartition("=")[0].strip()
+            table, name = find_table(tables, spelling) if spelling else main, ""
+        else:
+            table, name = _time_column(text, tables, main, predicted, guidance)
+        if table.name != main.name and (usual := time_of_events(table)) != name:
+            raise BadInput(
+                f"--time {text} cannot change the time of {table.name}, which is "
+                f"{usual or 'not filled in often enough'}",
+                "Leave out this option, or remove that column from the file.",
+            )
+        is_changed = not any(by_name[table.name].steps == each.steps for each in tables)
+        if times.setdefault(table.name, name) != name or is_changed:
+            raise BadInput(f"--time is given twice for {table.name}", "Leave out one of the two.")
+        by_name[table.name] = table
+    timeless = frozenset(table for table, name in times.items() if not name)
+    if main.name not in times:
+        by_name[main.name], times[main.name] = with_main_time(
+            main, predicted[1], event_time(main), guidance, is_forecast=is_forecast
+        )
+        if (time := times[main.name]) in main.columns:
+            reserved = _reserved(main, predicted, guidance)
+            by_name[main.name] = with_time_of_day(by_name[main.name], time, reserved, is_main=True)
+    linked = [f"{table}.{name}" for table, name in times.items() if name]
+    if linked and not times[main.name]:
+        raise BadInput(
+            f"--time {linked[0]} has no effect, because {main.name}, which has the column to "
+            "predict, has no time",
+            f"Join that column to the file of {main.name}, or leave out this option.",
+        )
+    if times[main.name]:
+        for table in (table for table in tables if table.name not in times):
+            reserved = _reserved(table, predicted, guidance)
+            by_name[table.name] = (
+                with_time_of_day(table, time, reserved, is_main=False)
+                if (time := time_of_events(table))
+                else with_linked_time(table)
+            )
+    return [*by_name.values()], TimeChoice(times[main.name], timeless)
+
+
+def _reserved(table: Table, predicted: ColumnName, guidance: Guidance) -> set[str]:
+    """The columns of a table that other options name."""
+    keys = [(predicted[0], name) for name in guidance.key]
+    linked = [end for link in guidance.links for end in link]
+    columns = (predicted, *keys, *linked, *guidance.keep)
+    return {name for owner, name in columns if owner == table.name}
+
+
+def _is_none(text: str) -> bool:
+    return text.rpartition("=")[2].strip().casefold() == "none"
+
+
+def _time_column(
+    spelling: str, tables: Sequence[Table], main: Table, predicted: ColumnName, guidance: Guidance
+) -> tuple[Table, str]:
+    is_one = any(_has_column(table, spelling) for table in tables)
+    first, *others = [spelling] if is_one else [part.strip() for part in spelling.split(",")]
+    is_elsewhere = "." in first or (not event_time(main) and is_one)
+    among = tables if is_elsewhere and not _has_column(main, first) else [main]
+    table, column = find_column(among, first, "--time")
+    if others or column.has_years:
+        names = [column.name, *(find_column([table], each, "--time")[1].name for each in others)]
+        if table is main and predicted[1] in names:
+            raise BadInput(
+                f"--time names {predicted[1]}, which is the column to predict",
+                "Name another column with --time.",
+            )
+        dates = [name for name in names if table.columns[name].dtype == "time"]
+        if dates and (len(names), len(dates)) != (2, 1):
+            raise BadInput(
+                f"{', '.join(names)} cannot be combined into a time",
+                f"Name {dates[0]} alone, or with one column of times of day such as 14:30.",
+            )
+        if dates:
+            (clock,) = set(names) - set(dates)
+            if clock in _reserved(table, predicted, guidance):
+                raise BadInput(
+                    f"{clock} becomes part of {dates[0]}, so no other option can name it",
+                    f"Leave {clock} out of --time, or out of the other option.",
+                )
+            return with_named_time_of_day(table, dates[0], clock), dates[0]
+        return with_named_parts(table, names, is_main=table is main)
+    if column.dtype != "time":
+        times = [name for name, each in table.columns.items() if each.dtype == "time"]
+        raise BadInput(
+            f"{column.name} cannot be the time of a row, because its type is {column.dtype}",
+            f"Write --time {' or '.join(times)}." if times else "Leave out --time.",
+        )
+    return table, column.name
+
+
+def _has_column(table: Table, spelling: str) -> bool:
+    return any(may_name(spelling, table.name, table.path, *n) for n in table.headers.items())

@@ -1,0 +1,125 @@
+"""Recognizes a time that is held in parts, such as the columns year, month and day."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.prepare_functions import add_time
+from tondo.app.starter.service.draft.steps import AddTime
+from tondo.app.starter.service.draft.tables import Column, Table
+
+_UNITS = {
+    word: unit
+    for unit, words in {
+        "year": "year yr yyyy jahr anno ano año annee année",
+        "quarter": "quarter qtr quartal trimestre",
+        "month": "month mo mon mnth mth mm monat mes mois",
+        "week": "week wk weekofyear woche kw semana semaine",
+        "day": "day dd dom dayofmonth tag dia día jour",
+        "hour": "hour hr hh stunde hora heure",
+        "minute": "minute",
+    }.items()
+    for word in words.split()
+}
+_FILLERS = frozenset({"date", "calendar", "iso", "name", "number", "num", "no", "of", "the"})
+_CLOCK = ("year", "month", "day", "hour", "minute")
+COMBINATIONS = (
+    _CLOCK,
+    _CLOCK[:4],
+    _CLOCK[:3],
+    ("year", "week"),
+    ("year", "month"),
+    ("year", "quarter"),
+    ("year",),
+)
+"""The units that together make a time, the most exact first."""
+_NEARLY_ALL = 0.98
+
+
+@dataclass(frozen=True, slots=True)
+class TimeParts:
+    """The ``columns`` of a time by their units, and its ``values``.
+
+    ``topic`` is the rest of their names, such as "sold" for year_sold and month_sold.
+    """
+
+    columns: Mapping[str, str]
+    topic: str
+    values: Column
+
+    def option(self, table: str = "") -> str:
+        """The option that chooses it; ``table`` is needed unless it has the column to predict."""
+        return f"--time {f'{table}.' if table else ''}{','.join(self.columns.values())}"
+
+    def __str__(self) -> str:
+        *first, last = self.columns.values()
+        return f"{', '.join(first)} and {last}" if first else last
+
+
+def unit_and_topic(header: str) -> tuple[str, str]:
+    """Splits a name such as ``YrSold`` into "year" and "sold". The unit is "" if it has none."""
+    text = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", header).casefold()
+    text = re.sub(r"(?<=[^\W_])[\W_]*of[\W_]*(year|month|day)$", "", text)
+    words = [word for word in re.findall(r"[^\W_]+", text) if word not in _FILLERS]
+    units = [_UNITS[word] for word in words if word in _UNITS]
+    return units[0] if len(units) == 1 else "", " ".join(w for w in words if w not in _UNITS)
+
+
+def is_calendar_part(name: str) -> bool:
+    """Whether a column is simply named month or the like. Short forms such as hr mean more."""
+    return name in _UNITS.values()
+
+
+def parts_of(table: Table, columns: Mapping[str, str], topic: str = "") -> TimeParts:
+    """The time that columns, given by their units, make together."""
+    parts, year = dict(columns), table.columns[columns["year"]]
+    if year.dtype == "float" and len(parts) == 1:
+        months = np.asarray(year.values.drop_null()) * 12
+        # 2000.08 is February, rounded. Other fractions are a share of the year.
+        if (np.abs(months - months.round()) > 0.07).any():
+            parts = {"decimal_year": year.name}
+    rows = pa.table({name: table.columns[name].values for name in parts.values()})
+    times = add_time(rows, "", parts, table.format.zone or "UTC").columns[-1]
+    return TimeParts(parts, topic, Column("", "time", times.combine_chunks()))
+
+
+def with_time(table: Table, name: str, parts: TimeParts) -> Table:
+    """The table with a column ``name`` that has the time."""
+    step = AddTime(name, tuple(parts.columns.items()), table.format.zone or "UTC")
+    return replace(
+        table,
+        columns={**table.columns, name: replace(parts.values, name=name)},
+        steps=(*table.steps, step),
+        changes=(*table.changes, f"has {name}, made of {parts}"),
+    )
+
+
+def find_parts(table: Table, names: Sequence[str]) -> Iterator[TimeParts]:
+    """For each of some columns that has years, the most exact time that it makes with others."""
+    meanings = {name: unit_and_topic(table.headers.get(name, name)) for name in names}
+    for year, (unit, topic) in meanings.items():
+        is_named = unit == "year" or year in ("date", "time", "period", "season")
+        if not (is_named and table.columns[year].has_years):
+            continue
+        topic = topic if unit == "year" else ""
+        columns = {
+            each: name
+            for name, (each, other) in reversed(meanings.items())
+            if other == topic and not _may_be_weekday(each, table.columns[name])
+        } | {"year": year}
+        for units in (units for units in COMBINATIONS if set(units) <= set(columns)):
+            parts = parts_of(table, {each: columns[each] for each in units}, topic)
+            if parts.values.known >= _NEARLY_ALL * table.rows:
+                yield parts
+                break
+
+
+def _may_be_weekday(unit: str, column: Column) -> bool:
+    is_number = column.dtype in ("int", "float")
+    return unit == "day" and is_number and (pc.max(column.values).as_py() or 0) <= 7

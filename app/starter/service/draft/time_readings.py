@@ -1,0 +1,72 @@
+"""Shows how times were read wherever their spelling leaves room for another meaning."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.raw_columns import RawColumn
+
+_FEWEST_TIMES = 20
+_FULL_DATE = re.compile(r"\s*(\d{4}[-/.]\w+[-/.]\d|\d\d?[-/. ]\w+[-/. ]\d{4})")
+_YEAR_AND_NUMBER = r"^(?P<year>\d{4})[-/.]?(?P<number>\d\d?)$"
+_OTHER_PERIOD = re.compile(r"quart|qtr|week|wk|fiscal|(^|_)fy|season|term|semester|half|year$")
+
+
+def time_samples(raw: RawColumn) -> pa.Array:
+    """Some distinct values of a column as they are written; none if they are stored as times."""
+    values = raw.texts() if raw.parts else raw.typed[0]
+    if pa.types.is_temporal(values.type):
+        return pa.array([], pa.string())
+    return values.drop_null().unique()[:1_000].cast(pa.string())
+
+
+def reading_notes(table: str, name: str, samples: pa.Array, times: pa.Array) -> Iterator[str]:
+    """The range of times that are not written as full dates, and a warning if it is doubtful."""
+    if not len(samples) or times.null_count == len(times):
+        return
+    if _FULL_DATE.match(example := samples[0].as_py()):
+        return
+    start = f"{table}.{name} has values such as {example!r}"
+    if _may_not_be_months(name, samples):
+        yield (
+            f"Check: {start}, which are read as calendar months. If they are quarters, weeks or "
+            "fiscal periods, rows count at the wrong time: write the date on which each begins."
+        )
+    else:
+        yield f"{start}, which are read as times {time_range(times)}."
+
+
+def clock_notes(table: str, name: str, times: pa.Array, zone: str) -> Iterator[str]:
+    """Warnings for the marks of a wrong export format: hh for HH, or MM for mm."""
+    local = times.drop_null().unique().cast(pa.timestamp("us", zone))
+    if len(local) < _FEWEST_TIMES:
+        return
+    hours = set(pc.hour(local).unique().to_pylist())
+    if {1, 12} <= hours <= set(range(1, 13)):
+        yield (
+            f"Check: {table}.{name} has only the hours 1 to 12, but is read on a 24-hour clock. If "
+            "some rows are from the afternoon, write their times like 2025-01-31 14:30."
+        )
+    if not pc.equal(pc.minute(local), pc.month(local)).false_count:
+        yield f"Check: the minute of {table}.{name} always equals its month. Check its export."
+
+
+def time_range(times: pa.Array) -> str:
+    """The first and the last of some times, for a message."""
+    ends = pc.min_max(times.cast(pa.int64())).as_py().values()
+    first, last = np.array([*ends], "M8[us]").astype("M8[m]").astype(str)
+    return f"from {first} to {last}".replace("T00:00", "").replace("T", " ") + " UTC"
+
+
+def _may_not_be_months(name: str, samples: pa.Array) -> bool:
+    matches = pc.extract_regex(samples, _YEAR_AND_NUMBER)
+    if matches.null_count or "month" in name:
+        return False
+    years, numbers = (np.asarray(part.cast(pa.int64())) for part in matches.flatten())
+    are_quarters = np.ptp(years) > 0 and numbers.max() <= 4
+    return bool(_OTHER_PERIOD.search(name) or are_quarters or (numbers == (years + 1) % 100).all())

@@ -1,0 +1,77 @@
+"""Points out rows that may be totals of others.
+
+Readers see a file piece by piece, and so miss totals whose terms are in another piece or file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.measures import group_codes, is_number, numbers
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.features.reading.subtotals import subtotal_rows
+
+_TOTAL = r"(?i)^\s*((grand |sub[ -]?)?totals?|summe|gesamt|zwischensumme):?\s*$"
+_MAY_BE_TOTAL = r"(?i)\b((sub)?totals?|all|overall|sum|summe|gesamt|zwischensumme)\b"
+"""Ordinary values have these words too, so they only count if the numbers add up."""
+_FEWEST_ROWS, _ROUNDING = 5, 0.001
+
+
+def total_notes(table: Table) -> Iterator[str]:
+    """A note for each column that marks some rows as totals, with a word or a blank."""
+    for column in table.columns.values():
+        if column.is_key and (note := _note(table, column)):
+            yield note
+
+
+def _note(table: Table, column: Column) -> str:
+    patterns = (_TOTAL, _MAY_BE_TOTAL) if column.dtype == "str" else ()
+    labeled = [pc.match_substring_regex(column.values, each).fill_null(False) for each in patterns]
+    for is_marked in (*labeled, column.values.is_null()):
+        if is_marked.true_count and _adds_up(table, is_marked):
+            return (
+                f"Check: {_described(table, column, is_marked)}, with about the same sum as all "
+                "other rows. They count as records: if they are totals, remove them from the file."
+            )
+    if labeled and 0 < labeled[0].true_count < table.rows:
+        return (
+            f"{_described(table, column, labeled[0])}. Such rows count as records: if they are "
+            "totals, remove them from the file."
+        )
+    return _unlabeled_note(table, column)
+
+
+def _unlabeled_note(table: Table, column: Column) -> str:
+    """A note for a value such as World or store 0, whose rows are the sum of all others."""
+    if not 2 < column.distinct <= column.known / _FEWEST_ROWS:
+        return ""
+    codes = group_codes([column.values]) + 1
+    sizes = np.bincount(codes)
+    for quantity in filter(is_number, table.columns.values()):
+        if quantity.name == column.name or quantity.distinct < 2 * _FEWEST_ROWS:
+            continue
+        sums = np.bincount(codes, np.nan_to_num(numbers(quantity), posinf=0, neginf=0))
+        largest = int(sums.argmax())
+        is_half = abs(sums.sum() - 2 * sums[largest]) < _ROUNDING * sums[largest]
+        if is_half and _FEWEST_ROWS <= sizes[largest] <= 0.35 * table.rows:
+            return (
+                f"Check: {_described(table, column, pa.array(codes == largest))}, with the same "
+                f"sum of {quantity.name} as all other rows. If they are totals, remove them."
+            )
+    return ""
+
+
+def _adds_up(table: Table, is_marked: pa.Array) -> bool:
+    labels = pc.if_else(is_marked, "Total", "")
+    quantities = filter(is_number, table.columns.values())
+    return bool(subtotal_rows([labels], lambda: map(numbers, quantities)))
+
+
+def _described(table: Table, column: Column, is_marked: pa.Array) -> str:
+    first, *others = column.values.filter(is_marked).unique().to_pylist()
+    value = "empty" if first is None else f"{first!r}{' or similar' if others else ''}"
+    return f"{table.name}.{column.name} is {value} in {is_marked.true_count:,} of its rows"

@@ -1,0 +1,167 @@
+"""Finds numbers that are keys although their names do not say so, such as ShipVia and ReportsTo."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.guidance import ColumnName, Guidance
+from tondo.app.starter.service.draft.ids import as_key, is_named_id, is_row_id
+from tondo.app.starter.service.draft.key_names import is_own_key, table_stems
+from tondo.app.starter.service.draft.links import Links
+from tondo.app.starter.service.draft.measures import matching_rows, numbers
+from tondo.app.starter.service.draft.routes import Routes
+from tondo.app.starter.service.draft.screening import Screening
+from tondo.app.starter.service.draft.steps import AddUp
+from tondo.app.starter.service.draft.tables import Column, Table
+from tondo.app.starter.service.draft.views import Facts, History
+
+_NEARLY_ALL, _FEW_ROOTS = 0.9, 0.01
+_FEWEST_ROWS, _MOST_CODES = 5, 12
+_LONG_NUMBER = 10_000
+_ROLE = re.compile(
+    r"_by$|(assigned|reports|belongs|ship|bill|sold)_?to$|(^|_)(agent|approver|assignee|cashier"
+    r"|clerk|creator|doctor|manager|operator|owner|parent|referrer|rep|reviewer|supervisor)$"
+)
+
+
+def unnamed_keys(
+    tables: Sequence[Table], links: Links, predicted: ColumnName, guidance: Guidance
+) -> dict[ColumnName, str]:
+    """The unlinked numbers whose values show them to be keys, each with a note for the user."""
+    by_name = {table.name: table for table in tables}
+    decided = {predicted, *links.columns(), *guidance.keep, *guidance.unlinked, *guidance.ids}
+    reached, notes = links.reachable(predicted[0]), {}
+    own = [pair for table in tables for pair in _self_references(table)]
+    for source, target in (*_foreign_keys(by_name, links), *own):
+        column, label = as_key(by_name[source[0]].columns[source[1]]), ".".join(source)
+        is_number = column.dtype == "int" and not (is_named_id(column) or is_row_id(column))
+        if is_number and source[0] in reached and source not in decided:
+            notes[source] = (
+                f"{label} is not used as a number, because it has the values of "
+                f"{'.'.join(target)}. If it is a quantity, add --link {label}=none."
+            )
+    return notes
+
+
+def _foreign_keys(
+    tables: dict[str, Table], links: Links
+) -> Iterator[tuple[ColumnName, ColumnName]]:
+    """Likely links to keys too high for a count, and the best to a key that has no link yet."""
+    linked = links.columns()
+    fits: dict[ColumnName, dict[ColumnName, tuple[bool, float]]] = {}
+    for link in (link for link in links.possible if link not in links.denied):
+        source, target = (as_key(tables[t].columns[n]) for t, n in (link.source, link.target))
+        if not target.is_unique or source.is_unique:
+            continue
+        is_similar = any(stem[:4] in source.name for stem in table_stems(link.target[0]))
+        covered = source.distinct / target.distinct
+        is_high = target.dtype == "int" and numbers(target).min() > target.distinct
+        if link.is_likely and is_high:
+            yield link.source, link.target
+        elif link.target not in linked and (link.is_likely or is_similar or covered >= _NEARLY_ALL):
+            fit = is_similar or is_named_id(source), covered
+            fits.setdefault(link.target, {})[link.source] = fit
+    for key, sources in fits.items():
+        yield from ((name, key) for name, fit in sources.items() if fit == max(sources.values()))
+
+
+def _self_references(table: Table) -> Iterator[tuple[ColumnName, ColumnName]]:
+    keys = [as_key(c) for name, c in table.columns.items() if is_own_key(name, table.name)]
+    key = next((each for each in keys if each.dtype == "int" and each.is_unique), None)
+    if key is None or table.rows < _FEWEST_ROWS:
+        return
+    for column in map(as_key, table.columns.values()):
+        if column.dtype == "int" and column.name != key.name and _is_hierarchy(column, key):
+            yield (table.name, column.name), (table.name, key.name)
+
+
+def _is_hierarchy(column: Column, key: Column) -> bool:
+    """Whether following a column from row to row always ends at a row without a value.
+
+    For a quantity, the chance of that is the share of such rows, so they must be rare, unless the
+    keys are too high for a quantity to match them.
+    """
+    rows, roots = len(key.values), column.values.null_count
+    if not roots or column.distinct < 2:
+        return False
+    if roots > max(1, _FEW_ROOTS * rows) and numbers(key).min() <= rows:
+        return False
+    parents = np.append(matching_rows([column], [key]), -1)
+    if (parents >= 0).sum() < column.known:
+        return False
+    for _ in range(rows.bit_length()):
+        parents = parents[parents]
+    return bool((parents < 0).all())
+
+
+def code_assumptions(
+    views: Sequence[History | Facts], routes: Routes, screening: Screening, guidance: Guidance
+) -> Iterator[str]:
+    """Names the averaged columns with the values 1, 2, 3, …, which counts and codes both have."""
+    columns = []
+    for view in views:
+        if isinstance(view, History):
+            columns += [screening.origin(view.table.name, name) for name in view.numbers]
+        elif any(isinstance(step, AddUp) for step in view.table.steps):
+            columns += [screening.origin(view.table.name, name) for name in view.features]
+    label = screening.evidence.outcome.column
+    names = [
+        f"{table}.{name}"
+        for table, name in dict.fromkeys(columns)
+        if (table, name) not in guidance.keep | guidance.unlinked and name != label.name
+        if (column := routes.tables[table].columns.get(name)) and _may_be_codes(as_key(column))
+    ]
+    if names:
+        yield (
+            f"These are quantities, so their means make sense: {', '.join(names)}. If one has "
+            f"codes, name it like this: --id {names[0]}."
+        )
+
+
+def quantity_notes(
+    inputs: Sequence[ColumnName],
+    views: Sequence[History | Facts],
+    routes: Routes,
+    screening: Screening,
+    guidance: Guidance,
+) -> Iterator[str]:
+    """Names the whole numbers that are read as quantities, since any of them may be an id."""
+    columns = [*inputs]
+    for view in views:
+        read = view.numbers if isinstance(view, History) else view.features
+        columns += [screening.origin(view.table.name, n) for n in read if n not in view.categories]
+    integers = {
+        screening.label(table, name): column
+        for table, name in dict.fromkeys(columns)
+        if (table, name) not in guidance.keep | guidance.unlinked
+        if name != screening.evidence.outcome.column.name and name in routes.tables[table].columns
+        if (column := as_key(routes.tables[table].columns[name])).dtype == "int"
+        if column.distinct > 2
+    }
+    likely = [n for n, c in integers.items() if _ROLE.search(c.name) or _has_values_of_ids(c)]
+    if likely:
+        yield (
+            f"Check: these are read as quantities, but may be ids: {', '.join(likely)}. If they "
+            f"are, add --id {','.join(likely)}."
+        )
+    if others := [name for name in integers if name not in likely]:
+        yield f"Read as quantities: {', '.join(others)}. For an id or a code, add --id COLUMN."
+
+
+def _has_values_of_ids(column: Column) -> bool:
+    """Whether long numbers, which are not rounded, recur as measurements would not."""
+    if not _MOST_CODES < column.distinct <= column.known / 3:
+        return False
+    values = np.unique(np.asarray(column.values.drop_null()))
+    has_one_length = len(str(values[0])) == len(str(values[-1]))
+    return bool(values[0] >= _LONG_NUMBER and has_one_length and len(np.unique(values % 10)) > 5)
+
+
+def _may_be_codes(column: Column) -> bool:
+    if column.dtype != "int" or not 2 < column.distinct <= _MOST_CODES:
+        return False
+    values = numbers(column)
+    return bool(np.nanmin(values) == 1 and np.nanmax(values) == column.distinct)

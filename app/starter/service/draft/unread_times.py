@@ -1,0 +1,177 @@
+"""Recognizes times such as Nov-25 and 950324, which can only be read with the ``dates`` option."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from tondo.app.starter.service.draft.findings import MOSTLY, Finding, Values
+from tondo.app.starter.service.draft.key_names import says_id
+from tondo.app.starter.service.draft.raw_columns import RawColumn
+from tondo.features.reading.casts import cast_column
+from tondo.features.reading.column import Column
+from tondo.features.reading.format import MONTHS, ORDERS
+
+_NAME = re.compile(
+    r"(?<!to_)(?<!up)(?<!candi)date|datum|fecha|_(at|on|dt)$|^(dt|day|month|period|when)$"
+    r"|(?<!per)_(month|period)$|^(yearmonth|yyyymm|ym)$"
+)
+_BIRTH = re.compile(r"birth|(^|_)(dob|born)(_|$)")
+_DAY, _MONTH = r"(0[1-9]|[12]\d|3[01])", r"(0[1-9]|1[0-2])"
+_YEAR = r"(19|20)?\d\d"
+_DIGITS = (
+    rf"^({_YEAR}{_MONTH}{_DAY}|{_DAY}{_MONTH}{_YEAR}|{_MONTH}{_DAY}{_YEAR}|(19|20)\d\d{_MONTH})$"
+)
+_MONTH_AND_YEAR = (
+    r"(?i)^(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)"
+    rf"(uary|ruary|ch|il|e|y|ust|t|tember|ober|ember)?[-/. ']+{_YEAR}$"
+)
+_CLEAR_NAME = re.compile(r"(^|_)(?<!to_)(date|datetime|timestamp|datum|fecha)$|_(at|dt|ts)$")
+_PERIOD_NAME = re.compile(r"week|(^|_)(wk|qtr|yyyyww|yyyyq)(_|$)|quarter|period|term|semester")
+_NUMBERED_PERIOD = r"^(19|20)\d\d([0-5]\d|[1-4])$"
+_LENGTH_NAME = re.compile(r"(^|_)(age|since|until|before|after|days|months|years|per)_")
+_DATE_INSIDE = (
+    r"^\PL{0,3}(19|20)\d\d ?[-/.年년] ?\d\d? ?[-/.月월] ?\d\d?(\D.{0,20})?$"
+    r"|^\PL{0,3}\d\d?[-/ ]\pL{3,9}[-/ ](19|20)\d\d.{0,20}$|^/Date\(-?\d+"
+)
+_PART = r"([qhpwm]|wk|cw|kw) ?\d\d?|\d[qh]|spring|summer|fall|autumn|winter"
+_PERIOD = (
+    rf"(?i)^({_PART})[-/ ']*(fy ?{_YEAR}|(19|20)\d\d)$|^(q[1-4]|[1-4]q)[-/ ']+\d\d$"
+    rf"|^(19|20)\d\d([-/ ]*({_PART})|[-/]{_YEAR})$|^fy ?'?{_YEAR}([-/]\d\d)?([-/ ]*({_PART}))?$"
+)
+"""Fiscal years, seasons and terms, such as FY26, Q3 FY26, 2025/26 and Fall 2025."""
+_FEWEST_TIMES = 10
+_SAMPLE = 1_000
+_FEWEST_MONTHS = 3
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadTime:
+    """A column that may be the time of a table's rows, but was not read as one.
+
+    ``problem`` says why, and ``remedy`` how to have it read. An empty remedy means that it is
+    enough to name the column with ``--time``. Periods such as Fall 2025 ``may_be_category``.
+    """
+
+    column: str
+    problem: str
+    remedy: str = ""
+    may_be_category: bool = False
+
+    def hint(self, table: str = "") -> str:
+        """What to do if it is a time; ``table`` is needed unless it has the column to predict."""
+        name = shlex.quote(f"{table}.{self.column}" if table else self.column)
+        return self.remedy or f"If it is a time, add --time {name}."
+
+
+def is_like_short_times(name: str, values: pa.Array, *, is_required: bool = False) -> bool:
+    """Whether values are such as Nov-25, or such as 950324 under the name of a date."""
+    is_text = pa.types.is_string(values.type) or pa.types.is_large_string(values.type)
+    is_named = is_required or _NAME.search(name) is not None
+    is_number = pa.types.is_integer(values.type) or pa.types.is_floating(values.type)
+    if not (is_text or (is_named and is_number)):
+        return False
+    texts = values.drop_null()[:_SAMPLE].cast(pa.string())
+    # Numbers lose their leading zeros. Five digits alone are more likely a spreadsheet's days.
+    if (pc.max(pc.utf8_length(texts)).as_py() or 0) > 5:
+        texts = pc.replace_substring_regex(texts, r"^(\d{5}|\d{7})$", r"0\1")
+        texts = pc.if_else(pc.utf8_is_decimal(texts), pc.utf8_lpad(texts, 6, "0"), texts)
+    patterns = (_MONTH_AND_YEAR, _DIGITS) if is_named else (_MONTH_AND_YEAR,)
+    matches = max(pc.match_substring_regex(texts, each).true_count for each in patterns)
+    return bool(matches >= MOSTLY * len(texts) > 0)
+
+
+def unrecognized_time(raw: RawColumn) -> UnreadTime | None:
+    """For a column that was not read as a time: whether its name or its values say it is one."""
+    if _BIRTH.search(raw.name) or says_id(raw.name):
+        return None
+    values = raw.texts() if raw.parts else raw.typed[0]
+    if values.type not in (pa.string(), pa.int32(), pa.int64(), pa.float32(), pa.float64()):
+        return None
+    texts = values.drop_null().unique()[:_SAMPLE].cast(pa.string())
+    if pc.all(pc.match_substring_regex(texts, r"^\d{4}(\.\d+)?$|^\d\d?:\d\d")).as_py():
+        return None  # years and times of day are combined with other columns later
+    is_named = _CLEAR_NAME.search(raw.name) and not _LENGTH_NAME.search(raw.name)
+    matches = texts.filter(pc.match_substring_regex(texts, r"\d" if is_named else _DATE_INSIDE))
+    pattern = f"{_PERIOD}|{_NUMBERED_PERIOD}" if _PERIOD_NAME.search(raw.name) else _PERIOD
+    periods = texts.filter(pc.match_substring_regex(texts, pattern))
+    if are_periods := len(periods) >= max(2, MOSTLY * len(texts)):
+        matches = periods
+    elif len(matches) < max(_FEWEST_TIMES, MOSTLY * len(texts)):
+        return None
+    return UnreadTime(
+        raw.name,
+        f"{raw.files[0].name}: {raw.name} has values such as {matches[0].as_py()!r}, which cannot "
+        "be read as times",
+        "If it is a time, write it like 2025-01-31 or 2025-01-31 14:30.",
+        may_be_category=are_periods,
+    )
+
+
+def short_time_texts(raw: RawColumn, *, is_required: bool) -> pa.Array | None:
+    """The values of a column as text, if they look like such times."""
+    parts = [*([raw.texts()] if raw.parts else []), *raw.typed]
+    if not parts or (_BIRTH.search(raw.name) and not is_required):  # their century is unclear
+        return None
+    if not all(is_like_short_times(raw.name, part, is_required=is_required) for part in parts):
+        return None
+    return pa.concat_arrays([part.cast(pa.string()) for part in parts])
+
+
+def read_short_times(
+    raw: RawColumn, column: Column, texts: pa.Array, *, is_fixed: bool
+) -> tuple[str, Finding] | UnreadTime:
+    """The ``dates`` option and the finding for such times, if only one reading fits.
+
+    ``is_fixed`` says that other columns of the table need the option that ``column`` has.
+    """
+    values, chosen = Values.of(texts), column.format.dates
+    mistakes, times = {}, {}
+    for dates in (*ORDERS, MONTHS):
+        trial = replace(column, format=replace(column.format, dates=dates))
+        errors, are_few = values.mistakes(lambda t, c=trial: cast_column(c, t, "time"))  # type: ignore[misc]
+        if are_few and not (errors and raw.typed):
+            mistakes[dates] = [*errors]
+            times[dates] = cast_column(trial, values.without(errors), "time")
+    fewest = min(map(len, mistakes.values()), default=0)
+    readings = [dates for dates, errors in mistakes.items() if len(errors) == fewest]
+    example = values.texts[0].as_py()
+    start = f"{raw.files[0].name}: {raw.name} has values such as {example!r}, which"
+    rewrite = "If it is a time, write it like 2025-01-31."
+    if chosen not in readings:
+        if not readings:
+            return UnreadTime(raw.name, f"{start} cannot be read as times", rewrite)
+        if is_fixed:
+            return UnreadTime(raw.name, f"{start} are not written like its other dates", rewrite)
+        if readings[1:]:
+            problem = f"{start} can be read as times in several ways"
+            return UnreadTime(raw.name, problem, _choose(readings))
+        chosen = readings[0]
+        if chosen == MONTHS and _may_be_days(values.texts, times[chosen]):
+            remedy = f"For a month and its year, add --dates {MONTHS}. Days need their year."
+            return UnreadTime(raw.name, f"{start} may be a month with a year or with a day", remedy)
+    how = "as months" if chosen == MONTHS else chosen
+    note = f"Values of {raw.name} such as {example!r} are read {how}: see dates= in definitions.py."
+    finding = Finding("time", notes=[note])
+    if raw.parts:
+        finding.read_as_empty(raw, [*mistakes[chosen], *values.placeholders], "not a time")
+    return chosen, finding
+
+
+def _choose(readings: Sequence[str]) -> str:
+    return f"If it is a time, add {' or '.join(f'--dates {dates}' for dates in readings)}."
+
+
+def _may_be_days(texts: pa.Array, times: pa.Array) -> bool:
+    """Whether Nov-25 may be 25 November: no number is too large, and the months are scattered."""
+    if not pc.all(pc.match_substring_regex(texts, rf"\D{_DAY}$")).as_py():
+        return False
+    months = np.unique(np.asarray(times.cast(pa.int64())).astype("datetime64[us]").astype("M8[M]"))
+    span = int(np.ptp(months.astype(np.int64))) + 1
+    return len(months) < max(_FEWEST_MONTHS, MOSTLY * span)

@@ -1,0 +1,112 @@
+"""Explains why tables are not used, and which option would change that."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+
+from tondo.app.starter.service.draft.guidance import LINK_BY_PLACE
+from tondo.app.starter.service.draft.ids import as_key
+from tondo.app.starter.service.draft.key_names import stem, table_stems
+from tondo.app.starter.service.draft.links import Link, Links
+from tondo.app.starter.service.draft.routes import Routes, time_of_events
+from tondo.app.starter.service.draft.snapshots import stamped_period
+from tondo.app.starter.service.draft.tables import Table
+
+
+def unused_tables(
+    tables: Sequence[Table], main: str, links: Links, routes: Routes
+) -> dict[str, str]:
+    """The reason for each table that the model reads nothing from."""
+    reached = links.reachable(main)
+    reasons = {}
+    for table in tables:
+        name = holder = table.name
+        while holder in routes.merged and holder not in routes.unused:
+            holder = routes.merged[holder]
+        if name in links.apart:
+            reasons[name] = (
+                f"it seems to have other rows of the same kind as {main}, as a test set has. If "
+                f"it describes them instead, add --link {main}.COLUMN={name}.COLUMN"
+            )
+        elif name not in reached:
+            reasons[name] = _not_linked(table, main, links, reached)
+        elif name in routes.unused:
+            reasons[name] = routes.unused[name]
+        elif holder in routes.unused:
+            reasons[name] = f"it is reached through {holder}, which is not used"
+        if name in reasons and routes.previous.get(name, main) != main:
+            reasons[name] += _direct_link(name, main, links)
+    read = [far for near, far, _ in routes.further if near not in reasons]
+    for name in read:
+        reasons.pop(name, None)
+        read += [each for each, holder in routes.merged.items() if holder == name]
+    return reasons
+
+
+def _direct_link(name: str, main: str, links: Links) -> str:
+    """A sentence about a key of a distant table that ``main`` may have, too."""
+    for link, why in links.mismatched.items():
+        if link.tables == {name, main}:
+            return f". Note that {why}"
+    for link in links.possible:
+        if (link.source[0], link.target[0]) == (main, name):
+            return f". If {main} refers to it directly, add --link {shlex.quote(str(link))}"
+    return ""
+
+
+def _not_linked(table: Table, main: str, links: Links, reached: set[str]) -> str:
+    name = table.name
+
+    def would_connect(link: Link) -> bool:
+        return name in link.tables and bool(link.tables & reached)
+
+    for owner, column in sorted(links.unlinked):
+        if owner == name or column in table.columns or stem(column) in table_stems(name):
+            return f"--link {owner}.{column}=none leaves no link to it"
+    for link, why in links.mismatched.items():
+        if would_connect(link):
+            return why
+    if possible := [link for link in links.possible if would_connect(link)]:
+        likely = [link for link in possible if link.is_likely] or possible[:1]
+        best = {link.source: link for link in reversed(likely)}.values()
+        options = " ".join(f"--link {shlex.quote(str(link))}" for link in sorted(best, key=str))
+        return f"its keys may match those of another table only by chance. If not, add {options}"
+    option = f"--link {main}.COLUMN={name}.COLUMN"
+    if others := sorted(links.reachable(name) - {name}):
+        linked = " and ".join(others)
+        return f"it is linked with {linked}, but not with {main}. Name a link with {option}"
+    time = time_of_events(table)
+    has_keys = any(as_key(column).is_key for column in table.columns.values())
+    is_calendar = (
+        time
+        and table.columns[time].is_unique
+        and stamped_period(table.columns[time], table.format.zone or "UTC")
+    )
+    if is_calendar or (time and not has_keys):
+        return (
+            f"no key that it shares with {main} was found, and init cannot link tables by a time "
+            f"alone ({name}.{time}). {LINK_BY_PLACE}add --link {main}.region={name}.region"
+        )
+    if not has_keys:
+        return f"it has no integers or text that could be a key. Add a key of {main} to the file"
+    return f"no link to it was found in the names or values of columns. Name one with {option}"
+
+
+def link_notes(main: str, links: Links) -> Iterator[str]:
+    """Points out further links between tables that are already connected."""
+    reached, linked = links.reachable(main), links.columns()
+    for link, other_column in links.parallel.items():
+        if link.tables <= reached:
+            linked.add(link.source)
+            yield (
+                f"Not linked: {'.'.join(link.source)}, which may refer to {link.target[0]} as "
+                f"{other_column} does. If it does, add --link {shlex.quote(str(link))}."
+            )
+    for link in links.possible:
+        if link.tables <= reached and link.source not in linked and link.is_likely:
+            linked.add(link.source)
+            yield (
+                f"Not linked: {'.'.join(link.source)}, which may refer to {link.target[0]}. If it "
+                f"does, add --link {shlex.quote(str(link))}."
+            )

@@ -1,0 +1,53 @@
+"""Points out validity periods for which the latest version that has begun is not the valid one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from tondo.app.starter.service.draft.event_times import Validity
+from tondo.app.starter.service.draft.measures import key_codes, numbers
+from tondo.app.starter.service.draft.tables import Table
+from tondo.features.durations import DAY
+from tondo.training.package.arrays import Floats
+
+
+def expiry_note(table: str, end: str, overdue: Floats) -> str:
+    """A warning if rows get versions that have expired, ``overdue`` µs ago; otherwise ""."""
+    is_expired = overdue >= DAY  # the last day may be included
+    if not is_expired.any():
+        return ""
+    return (
+        f"Check: {100 * is_expired.mean():.3g}% of the rows get values of {table} whose {end} has "
+        "passed, as a version holds until the next one begins. To end it, add a row with empty "
+        f"values that begins at its {end}, and run init again."
+    )
+
+
+def version_conflict_notes(table: Table, keys: Sequence[str], period: Validity) -> Iterator[str]:
+    """Warnings for versions that begin together, lie within an earlier one, or overlap it."""
+    codes, starts = key_codes(table, keys), numbers(table.columns[period.start])
+    ends = np.nan_to_num(numbers(table.columns[period.end]), nan=np.inf)
+    order = np.lexsort((starts, codes))
+    before, after = order[:-1], order[1:]
+    is_pair = (codes[before] == codes[after]) & (codes[after] >= 0)
+    is_tied = is_pair & (starts[before] == starts[after])
+    if count := int(is_tied.sum()):
+        yield (
+            f"Check: {count:,} of the versions in {table.name} have the {' and '.join(keys)} and "
+            f"{period.start} of another. Features then take the larger value, even a superseded "
+            "one: keep only the valid version in the file."
+        )
+    if count := int((is_pair & ~is_tied & (ends[after] < ends[before])).sum()):
+        yield (
+            f"Check: {count:,} of the versions in {table.name} end within an earlier one, but "
+            "features keep their values. Add a row that begins when the earlier one holds again."
+        )
+    overlaps = (ends[before] > starts[after] + DAY) & (ends[after] >= ends[before])
+    if count := int((is_pair & ~is_tied & overlaps).sum()):
+        yield (
+            f"Check: {count:,} of the versions in {table.name} begin while an earlier one holds, "
+            "but the model reads only the latest. If they are separate things, such as "
+            f"subscriptions, remove {period.end} from the file: they are then counted as events."
+        )

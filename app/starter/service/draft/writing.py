@@ -1,0 +1,106 @@
+"""Writes the files of a drafted project as a person would."""
+
+from __future__ import annotations
+
+import json
+
+from tondo.app.starter.service.draft.choices import Choices
+from tondo.app.starter.service.draft.definitions_file import (
+    DefinitionsFile,
+    count_name,
+    request_features,
+)
+from tondo.app.starter.service.draft.model_file import model_file
+from tondo.app.starter.service.draft.source_text import literal, word
+
+
+def files(project: str, choices: Choices, question: str) -> dict[str, str]:
+    """The files of the project by their paths; ``question`` is what the model answers."""
+    name = word(choices.outcome.column.name)
+    family = f"{project}.{name}"
+    definitions = DefinitionsFile(choices, name)
+    return {
+        "definitions.py": definitions.text,
+        f"models/{name}/model.py": model_file(choices, family, name, question),
+        "deployment.yaml": _DEPLOYMENT.format(name=name, family=family),
+        "project.yaml": _PROJECT.format(project=project, question=json.dumps(question)),
+        "test_definitions.py": _test(choices, definitions, name),
+    }
+
+
+def _test(choices: Choices, definitions: DefinitionsFile, name: str) -> str:
+    """A test of the first history, or of the request."""
+    for history in choices.histories:
+        keys = {n: history.table.columns[n].values.drop_null()[0].as_py() for n in history.keys}
+        fields = "".join(f"{literal(name)}: {literal(value)}, " for name, value in keys.items())
+        return _HISTORY_TEST.format(
+            view=definitions.view_names[0],
+            row=f"{{{fields}{literal(history.time)}: NOON}}",
+            time=history.time,
+            count=count_name(history),
+        )
+    if not choices.inputs:
+        return _NO_TEST
+    columns = [choices.main.columns[column] for column in choices.inputs]
+    row = {each.name: each.values.drop_null()[0].as_py() for each in columns}
+    feature, expression = next(request_features(choices))
+    first = columns[0]
+    is_plain = expression == f"f.col({literal(first.name)})"
+    fields = "".join(f"        {literal(n)}: {value!r},\n" for n, value in row.items())
+    check = (
+        f'features["{feature}"] == {row[first.name]!r}' if is_plain else f'"{feature}" in features'
+    )
+    return _REQUEST_TEST.format(name=name, fields=fields, check=check)
+
+
+_DEPLOYMENT = """\
+apiVersion: tondo/v1
+kind: Deployment
+metadata:
+  name: {name}
+spec:
+  family: {family}
+  version: "@champion"
+  model: {name}
+"""
+_PROJECT = """\
+apiVersion: tondo/v1
+kind: Project
+metadata:
+  name: {project}
+  description: {question}
+"""
+_HISTORY_TEST = '''\
+"""Tests of features on rows in memory. Run them with pytest."""
+
+from datetime import UTC, datetime
+
+from definitions import {view}
+
+NOON = datetime(2026, 1, 10, 12, tzinfo=UTC)
+
+
+def test_only_earlier_rows_count() -> None:
+    """A row of the same moment is not known yet."""
+    row = {row}
+    rows = [{{**row, "{time}": NOON.replace(minute=0, hour=11)}}, row]
+    assert {view}.test(rows, at=NOON)["{count}"] == 1
+'''
+_REQUEST_TEST = '''\
+"""Tests of features on rows in memory. Run them with pytest."""
+
+import datetime
+
+from definitions import this_{name}
+
+NOW = datetime.datetime(2026, 1, 10, 12, tzinfo=datetime.UTC)
+
+
+def test_the_request_becomes_features() -> None:
+    """With the values of a row."""
+    row = {{
+{fields}    }}
+    features = this_{name}.test(row, at=NOW)
+    assert {check}
+'''
+_NO_TEST = '"""Tests of features on rows in memory. Run them with pytest."""\n'

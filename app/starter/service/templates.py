@@ -1,0 +1,174 @@
+"""``tondo init``: a small project with synthetic data, ready to train and serve.
+
+The data is always the same except for its dates.
+"""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from string import Template
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.csv as csv
+
+from tondo.app.errors import BadInput, Conflict
+from tondo.app.starter.service.gitignore import write_gitignore
+from tondo.features.naming import did_you_mean
+
+_TEMPLATES = Path(__file__).resolve().parents[3] / "examples" / "templates"
+_NAME = re.compile(r"[a-z][a-z0-9_]*")
+_OF_GIT = (".git", ".gitignore")
+"""What a new repository has; a folder with nothing else counts as empty."""
+_HISTORY, _VALIDATE, _TEST, _UNKNOWN = (timedelta(days=days) for days in (60, 21, 14, 7))
+"""Days before today at which the data, validation and test begin, and labels end."""
+
+_ORDERS, _CUSTOMERS = 6_000, 300
+_DELIVERIES, _COURIERS = 6_000, 60
+_DAYS_TO_DECIDE = 7
+
+
+def orders_and_returns(folder: Path, start: datetime, now: datetime) -> None:
+    """Writes orders and returns; some customers return more, above all expensive orders."""
+    random = np.random.default_rng(7)
+    customers = random.integers(0, _CUSTOMERS, _ORDERS)
+    habit = random.normal(-1.6, 1.4, _CUSTOMERS)
+    ordered = _moments(random, start, now, _ORDERS)
+    amount = np.round(random.lognormal(3.5, 0.6, _ORDERS), 2)
+    chance = 1 / (1 + np.exp(-(habit[customers] + 0.02 * (amount - 40))))
+    is_returned = random.random(_ORDERS) < chance
+    returned = ordered + _seconds(random.uniform(1, _DAYS_TO_DECIDE, _ORDERS) * 86_400)
+    decided = ordered < np.datetime64(_naive(now - timedelta(days=_DAYS_TO_DECIDE)), "s")
+    ids = np.char.add("o", np.arange(_ORDERS).astype(str))
+    names = np.char.add("c", customers.astype(str))
+    _write(
+        folder / "orders.csv",
+        order_id=ids,
+        customer_id=names,
+        amount=amount,
+        items=random.integers(1, 6, _ORDERS),
+        ordered_at=_written(ordered),
+        returned=pa.array(is_returned, mask=~decided),
+    )
+    is_recorded = is_returned & (returned < np.datetime64(_naive(now), "s"))
+    _write(
+        folder / "returns.csv",
+        order_id=ids[is_recorded],
+        customer_id=names[is_recorded],
+        returned_at=_written(returned[is_recorded]),
+    )
+
+
+def deliveries(folder: Path, start: datetime, now: datetime) -> None:
+    """Writes deliveries, whose times depend on the courier and the distance."""
+    random = np.random.default_rng(7)
+    couriers = random.integers(0, _COURIERS, _DELIVERIES)
+    pace = random.normal(5, 1.2, _COURIERS).clip(2.5)
+    distance = np.round(random.uniform(0.5, 9, _DELIVERIES), 1)
+    minutes = np.round(distance * pace[couriers] + random.normal(6, 2, _DELIVERIES).clip(1), 1)
+    picked_up = _moments(random, start, now - timedelta(hours=3), _DELIVERIES)
+    _write(
+        folder / "deliveries.csv",
+        parcel_id=np.char.add("p", np.arange(_DELIVERIES).astype(str)),
+        courier_id=np.char.add("k", couriers.astype(str)),
+        distance_km=distance,
+        picked_up_at=_written(picked_up),
+        delivered_at=_written(picked_up + _seconds(minutes * 60)),
+        minutes=minutes,
+    )
+
+
+def _moments(random: np.random.Generator, start: datetime, end: datetime, count: int) -> Any:
+    seconds = np.sort(random.uniform(0, (end - start).total_seconds(), count))
+    return np.datetime64(_naive(start), "s") + _seconds(seconds)
+
+
+def _seconds(count: Any) -> Any:
+    return count.astype(np.int64).astype("timedelta64[s]")
+
+
+def _naive(moment: datetime) -> datetime:
+    """NumPy's times have no zone; all of them are UTC here."""
+    return moment.replace(tzinfo=None, microsecond=0)
+
+
+def _written(moments: Any) -> Any:
+    return np.char.add(np.datetime_as_string(moments, unit="s"), "Z")
+
+
+def _write(file: Path, **columns: Any) -> None:
+    csv.write_csv(pa.table(columns), file)
+
+
+WriteData = Callable[[Path, datetime, datetime], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Starter:
+    """A kind of project: its folder of files, the library that trains it, and its data."""
+
+    folder: str
+    framework: str
+    write_data: WriteData
+
+
+STARTERS: Mapping[str, Starter] = {
+    "classification": Starter("classification", "xgboost", orders_and_returns),
+    "regression": Starter("regression", "xgboost", deliveries),
+    "network": Starter("classification", "torch", orders_and_returns),
+}
+
+
+def make_project(folder: Path, template: str, now: datetime) -> str:
+    """Writes the project and its data, which end at ``now``; returns the project's name.
+
+    Raises BadInput for an unknown template or an invalid project name, Conflict if the folder is
+    not empty.
+    """
+    starter = STARTERS.get(template)
+    if starter is None:
+        hint = did_you_mean(template, STARTERS, "templates")
+        raise BadInput(f"there is no template {template!r}", hint)
+    name = project_name(folder)
+    today = now.astimezone(UTC).replace(hour=0, minute=0, second=0, microsecond=0)
+    words = {
+        "project": name,
+        "framework": starter.framework,
+        "start": (today - _HISTORY).isoformat(),
+        "validate": (today - _VALIDATE).isoformat(),
+        "test": (today - _TEST).isoformat(),
+        "end": (today - _UNKNOWN).isoformat(),
+    }
+    shutil.copytree(
+        _TEMPLATES / starter.folder,
+        folder,
+        dirs_exist_ok=True,
+        ignore=shutil.ignore_patterns("__pycache__*", ".*"),
+        copy_function=shutil.copyfile,
+    )
+    for file in folder.rglob("*.*"):
+        if not file.relative_to(folder).parts[0].startswith("."):
+            file.write_text(Template(file.read_text("utf-8")).substitute(words), "utf-8")
+    write_gitignore(folder, has_own_data=False)
+    (folder / "data").mkdir()
+    starter.write_data(folder / "data", today - _HISTORY, now)
+    return name
+
+
+def project_name(folder: Path) -> str:
+    """The name of a project in a new folder. Raises BadInput, or Conflict if it is not empty."""
+    name = folder.resolve().name.lower().replace("-", "_")
+    if not _NAME.fullmatch(name):
+        raise BadInput(
+            f"{folder.name!r} is not a valid project name",
+            "Use letters, digits and underscores, and start with a letter.",
+        )
+    if folder.exists() and any(each.name not in _OF_GIT for each in folder.iterdir()):
+        raise Conflict(f"{folder} is not empty", "Choose a new folder.")
+    return name
