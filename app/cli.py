@@ -22,6 +22,7 @@ from tondo.app.experiments import commands as experiments
 from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
 from tondo.app.platform import entry_point
+from tondo.app.projects import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
 from tondo.app.surface import (
@@ -38,7 +39,6 @@ from tondo.app.surface import (
     llm,
     logs,
     metrics,
-    resources,
     signing_in,
     slo,
     top,

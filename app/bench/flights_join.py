@@ -19,7 +19,7 @@ import pyarrow.parquet as pq
 
 from tondo.app.bench.report import Json, measured
 from tondo.app.demo.stage import PROJECT, SOURCES
-from tondo.app.projects.loading import load_library
+from tondo.app.projects.service.loading.paths import load_library
 from tondo.examples.flights.prepare import write_sources
 from tondo.features.batch.join import join_in_memory
 from tondo.features.dtypes import as_dtype

@@ -14,7 +14,7 @@ import pyarrow as pa
 
 from tondo.app.bench.synthetic_payments import AGGREGATIONS, SEED, SOURCE, VIEW, amount
 from tondo.app.demo.stage import PROJECT, SERVICE
-from tondo.app.projects.loading import load_library
+from tondo.app.projects.service.loading.paths import load_library
 from tondo.features import Aggregation, FeatureService, FeatureView, Source, hours
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra

@@ -10,7 +10,7 @@ from typing import Any
 from tondo.app.demo.plain import fit, read_matrices
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import FAMILY, PROJECT, SERVICE, Stage
-from tondo.app.projects.loading import find_model, load_model
+from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training import submit
 

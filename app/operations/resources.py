@@ -29,7 +29,7 @@ from tondo.app.operations.reach import Reach, role_for
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
-from tondo.app.projects.applying import (
+from tondo.app.projects.service.applying import (
     PlannedChange,
     changing,
     check,

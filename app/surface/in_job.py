@@ -22,7 +22,7 @@ from tondo.app.platform.home import Home
 from tondo.app.platform.jobs import chosen_id
 from tondo.app.platform.submitters import Submitter, job_token
 from tondo.app.projects.here import project_here
-from tondo.app.projects.loading import model_files
+from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.surface.progress import Advance, no_progress
 from tondo.app.surface.python_api import Store
 from tondo.app.surface.remote import Remote

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.control.names import STORED
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.projects import applying
+from tondo.app.projects.service import applying
 from tondo.app.surface.installation import Installation
 from tondo.app.surface.installation.arguments import project_paths
 from tondo.app.surface.installation.calls import with_warnings

@@ -22,8 +22,8 @@ from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.models.service.batch_predictions import is_lake_table
 from tondo.app.operations.declaring import ROWS, Operation, Page
 from tondo.app.projects.here import project_here
-from tondo.app.projects.loading import model_files
-from tondo.app.projects.sending import packed
+from tondo.app.projects.service.loading.paths import model_files
+from tondo.app.projects.service.sending import packed
 from tondo.app.runs.service.request import job_of
 from tondo.app.surface.arrow_tables import files_in
 from tondo.app.surface.connection import Connection

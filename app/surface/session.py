@@ -114,7 +114,7 @@ def library(project: Path | None) -> Library:
     installation = platform()
     if project is None:
         return installation.library()
-    from tondo.app.projects.applying import own_library
+    from tondo.app.projects.service.applying import own_library
 
     return own_library(installation, project)
 

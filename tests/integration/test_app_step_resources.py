@@ -9,7 +9,7 @@ import ray
 
 from tests.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput
-from tondo.app.projects.loading import load_model
+from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.apart_steps import ApartSteps
 from tondo.app.runs.service.cluster_fit import check_fit, nodes_of
 from tondo.features import minutes

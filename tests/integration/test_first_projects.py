@@ -25,7 +25,7 @@ from sklearn.pipeline import Pipeline, make_pipeline
 from sklearn.preprocessing import OneHotEncoder, StandardScaler
 
 import tondo
-from tondo.app.projects.loading import load_model
+from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.starter.service.draft.project import draft_project
 from tondo.app.starter.service.draft.tables import read_tables
 from tondo.features.durations import DAY

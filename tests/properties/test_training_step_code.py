@@ -8,7 +8,7 @@ from pathlib import Path
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.projects.loading import import_folders, load_model
+from tondo.app.projects.service.loading.paths import import_folders, load_model
 from tondo.training.caching.code import code_of
 
 FUNCTIONS = 8

@@ -20,7 +20,7 @@ import pytest
 
 from tests.oracle import joined
 from tondo.app.cli import run
-from tondo.app.projects.loading import load_library
+from tondo.app.projects.service.loading.paths import load_library
 from tondo.features.dtypes import to_arrow
 from tondo.features.library import Library
 from tondo.features.plan import resolve

@@ -19,7 +19,7 @@ from tondo.app.errors import NotFound
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.projects.loading import load_path
+from tondo.app.projects.service.loading.paths import load_path
 from tondo.features import (
     Entity,
     FeatureService,

@@ -41,7 +41,7 @@ from tondo.app.monitoring.service.segments import reference_rows
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
-from tondo.app.projects.loading import load_path
+from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.served_training import versions_that_read
 from tondo.app.runs.service.training import run_here

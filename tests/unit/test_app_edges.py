@@ -18,7 +18,7 @@ from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.http import ask_service
 from tondo.app.platform.jobs import _failed
-from tondo.app.projects.training_settings import read_settings
+from tondo.app.projects.service.training_settings import read_settings
 from tondo.app.runs.service.request import new_run_id
 from tondo.features.offline.memory import MemoryLake
 

@@ -16,7 +16,7 @@ from tests.conftest import ROOT
 from tondo.app.errors import DefinitionError
 from tondo.app.lifecycle.doctor import _extras
 from tondo.app.platform.compose import open_platform
-from tondo.app.projects.loading import load_path
+from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.extras import EXTRAS, install_hint
 
 WITHOUT = """

@@ -15,7 +15,7 @@ from tondo.app.control.service import apply_arguments
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.operations.data import read_values
 from tondo.app.platform.compose import open_platform
-from tondo.app.projects.applying import change, load
+from tondo.app.projects.service.applying import change, load
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 

@@ -16,7 +16,7 @@ from tondo.app.control.catalog import Catalog
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import open_platform
-from tondo.app.projects.loading import load_path
+from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import MemoryGallery
 

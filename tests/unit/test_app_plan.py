@@ -15,7 +15,7 @@ from tondo.app.control.plan import plan
 from tondo.app.control.resources import Stored, make, of_definition
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.errors import BadInput, Conflict, DefinitionError, NotFound
-from tondo.app.projects.loading import Loaded, load_path
+from tondo.app.projects.service.loading.paths import Loaded, load_path
 from tondo.features import RequestView, ref
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import MemoryGallery, ModelVersion, to_data

@@ -25,11 +25,11 @@ from tests.unit.test_app_unapplied import MODEL, MONITOR, add, resource
 from tondo.app.api.application import build_app
 from tondo.app.control.feature_warnings import feature_problems
 from tondo.app.platform.compose import open_platform
-from tondo.app.projects.loading import load_paths
-from tondo.app.projects.lost_units import lost_unit_warnings
-from tondo.app.projects.repeated_keys import repeated_key_warnings
-from tondo.app.projects.training_settings import read_settings
-from tondo.app.projects.unused_statements import unused_statement_warnings
+from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
+from tondo.app.projects.service.loading.paths import load_paths
+from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnings
+from tondo.app.projects.service.loading.unused_statements import unused_statement_warnings
+from tondo.app.projects.service.training_settings import read_settings
 from tondo.features import BadInput, days
 from tondo.training.gallery import ModelVersion
 

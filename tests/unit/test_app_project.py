@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tondo.app.errors import BadInput, DefinitionError, NotFound
-from tondo.app.projects.loading import (
+from tondo.app.projects.service.loading.paths import (
     check_against_tables,
     find_model,
     load_library,

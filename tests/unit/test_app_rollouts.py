@@ -18,7 +18,7 @@ from tondo.app.control.runs import record, run_status
 from tondo.app.control.service import ControlService
 from tondo.app.deployments.policy.rollout import errors_are_larger, is_higher, scores_moved
 from tondo.app.errors import BadInput, Conflict, DefinitionError
-from tondo.app.projects.loading import load_path
+from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.durations import HOUR
 from tondo.serving.arms.evidence import Tally
 

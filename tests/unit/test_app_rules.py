@@ -20,7 +20,7 @@ from tondo.app.control.catalog import Put
 from tondo.app.control.dependents import dependents_of
 from tondo.app.control.resources import Resource, make, read_yaml
 from tondo.app.control.runs import run_status
-from tondo.app.projects.references import unknown_references
+from tondo.app.projects.service.references import unknown_references
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.training.gallery import Lineage, Metric, ModelVersion

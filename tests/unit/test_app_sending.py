@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from tondo.app.errors import BadInput
-from tondo.app.projects import sending
 from tondo.app.projects.here import project_here
-from tondo.app.projects.sending import packed, unpack
+from tondo.app.projects.service import sending
+from tondo.app.projects.service.sending import packed, unpack
 
 FILES = ("definitions.py", "models/a b/modèle.txt", ".env", ".git2/x", "a/__pycache__/b.pyc", "big")
 

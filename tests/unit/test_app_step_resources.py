@@ -9,7 +9,7 @@ import pytest
 
 from tests.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput, DefinitionError
-from tondo.app.projects.loading import load_model
+from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.apart_steps import ApartSteps, task_options
 from tondo.app.runs.service.cluster_fit import Node, check_fit
 from tondo.features import seconds

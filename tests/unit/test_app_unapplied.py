@@ -9,7 +9,7 @@ import pytest
 from tests.conftest import Tondo
 from tests.unit.conftest import DEPLOYMENT
 from tondo.app.errors import BadInput
-from tondo.app.projects.loading import load_paths
+from tondo.app.projects.service.loading.paths import load_paths
 
 VIEW = 'FeatureView("extra", entity=card, source=payments, features={"n": count()})'
 SECOND = f"from features import FeatureView, count\nfrom definitions import *\nextra = {VIEW}\n"

@@ -16,7 +16,7 @@ from tondo.app.gateway.evaluation import Grading, read_cases
 from tondo.app.gateway.prompt_files import read_prompt, read_schema
 from tondo.app.platform.settings import CONFIGS, changed_settings, recorded_settings
 from tondo.app.projects.here import project_here
-from tondo.app.projects.training_settings import read_settings
+from tondo.app.projects.service.training_settings import read_settings
 from tondo.features.yaml_text import read_yaml_text, typed
 from tondo.genai_gateway.prompts.template import read_template
 from tondo.serving.models.chain import Chain

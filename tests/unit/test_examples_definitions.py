@@ -7,7 +7,7 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from tondo.app.projects.loading import load_library, load_model, load_path
+from tondo.app.projects.service.loading.paths import load_library, load_model, load_path
 from tondo.features import Library, ServicePlan, resolve
 from tondo.features.dtypes import from_arrow
 

@@ -16,7 +16,7 @@ from typing import Any
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.platform.client import control, controlled_gallery, whoami
 from tondo.app.platform.compose import Platform
-from tondo.app.projects.loading import load_library, load_model
+from tondo.app.projects.service.loading.paths import load_library, load_model
 from tondo.app.runs.service.compute_usage import metered, unrecorded_file
 from tondo.app.runs.service.model_files import model_file, sent_for
 from tondo.app.runs.service.request import new_run_id

@@ -20,7 +20,7 @@ from tondo.app.platform.compose import open_platform
 from tondo.app.platform.home import Home
 from tondo.app.platform.other_nodes import kept_near
 from tondo.app.platform.submitters import inherited_variables
-from tondo.app.projects.loading import load_model
+from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.limited_process import run_limited
 from tondo.app.runs.service.trainers import trainer_of
 from tondo.app.runs.service.user_errors import user_errors

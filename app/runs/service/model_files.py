@@ -11,7 +11,7 @@ from tondo.app.errors import NotFound
 from tondo.app.platform.cluster import in_ray_job
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.here import project_here
-from tondo.app.projects.loading import find_model, load_model
+from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.project_folders import DEFINITIONS_FILE, import_folders
 from tondo.training.canvas import CanvasModel

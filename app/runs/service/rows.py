@@ -16,7 +16,7 @@ from tondo.app.data.service.origins import Origin, record_origin
 from tondo.app.errors import BadInput
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform
-from tondo.app.projects.applying import own_library
+from tondo.app.projects.service.applying import own_library
 from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.served_training import SERVED_AT, served_frame, versions_that_read
 from tondo.features.fingerprint import covers

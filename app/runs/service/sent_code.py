@@ -9,7 +9,7 @@ from tondo.app.errors import BadInput
 from tondo.app.operations.permissions import ANY_PROJECT, forbidden, refuse_without
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.here import project_here
-from tondo.app.projects.sending import unpack
+from tondo.app.projects.service.sending import unpack
 from tondo.serving.errors import Forbidden
 
 

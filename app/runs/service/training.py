@@ -25,8 +25,8 @@ from tondo.app.platform.cluster import in_ray_job
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import latest_progress, read_error, read_result, write_error
 from tondo.app.platform.submitters import AUTOMATIONS, current_job, submitter_for, variables_for
-from tondo.app.projects.loading import model_files
-from tondo.app.projects.training_settings import read_settings
+from tondo.app.projects.service.loading.paths import model_files
+from tondo.app.projects.service.training_settings import read_settings
 from tondo.app.runs.service import run_folder
 from tondo.app.runs.service.model_files import latest_sent, model_file, own_model, project_of
 from tondo.app.runs.service.request import (

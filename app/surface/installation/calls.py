@@ -93,7 +93,7 @@ class Calls(ABC):
         """The result of ``_load``, and the warnings that only the files reveal."""
         from tondo.app.control.documents import document_of
         from tondo.app.control.resources import Stored
-        from tondo.app.projects.loading import load_paths
+        from tondo.app.projects.service.loading.paths import load_paths
         from tondo.app.surface.installation.arguments import project_paths
 
         resources, whole, warnings = load_paths(project_paths(paths), self._known_views())

@@ -92,7 +92,7 @@ class Training(Calls):
     def _warn_of_other_code(self, model: str, project: str | Path | None) -> None:
         """Warns if the caller works in the model's project, but the applied code is elsewhere."""
         from tondo.app.platform.cluster import in_ray_job
-        from tondo.app.projects.loading import model_files
+        from tondo.app.projects.service.loading.paths import model_files
 
         if project is not None or in_ray_job() or not model_files(Path.cwd()):
             return

@@ -7,7 +7,7 @@ from typing import Any
 
 from tondo.app.control.resources import Resource
 from tondo.app.errors import DefinitionError
-from tondo.app.projects.source_lines import places_of
+from tondo.app.projects.service.loading.source_lines import places_of
 from tondo.features.naming import did_you_mean
 from tondo.serving.models.chain import FLAGS, is_range
 

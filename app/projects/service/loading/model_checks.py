@@ -11,8 +11,8 @@ from tondo.app.control.resources import Resource
 from tondo.app.control.unit_warnings import UnitCheck
 from tondo.app.control.version_facts import FRACTION_METRICS
 from tondo.app.errors import BadInput, DefinitionError
-from tondo.app.projects.source_lines import location_prefix
-from tondo.app.projects.training_settings import read_settings
+from tondo.app.projects.service.loading.source_lines import location_prefix
+from tondo.app.projects.service.training_settings import read_settings
 from tondo.features.checks import how_to_write, is_round_in_another_unit
 from tondo.features.definitions import Source
 from tondo.features.durations import SECOND, duration, is_duration

@@ -14,7 +14,7 @@ from tondo.app.control.resources import Resource
 from tondo.app.control.specs import SPECS, readable_spec
 from tondo.app.control.validation import FieldPath, misread_values
 from tondo.app.control.yaml_places import Document, read_documents
-from tondo.app.projects.source_lines import YAML
+from tondo.app.projects.service.loading.source_lines import YAML
 
 _EFFECTS_OF_BLANK = {
     "only_if": "the rule has no condition",

@@ -19,8 +19,8 @@ from tondo.app.control.visibility import Visibility
 from tondo.app.deployments.policy.checks import deployed_models, plan_of, services_of
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.platform.compose import Platform
-from tondo.app.projects.chain_conditions import check_chain
-from tondo.app.projects.source_lines import location_prefix
+from tondo.app.projects.service.loading.chain_conditions import check_chain
+from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.features.naming import did_you_mean, short_name
 from tondo.features.sources import Source
 from tondo.training.gallery import read_reference

@@ -10,7 +10,7 @@ from types import ModuleType
 from typing import Any
 
 from tondo.app.control.resources import DEFINITIONS, Resource
-from tondo.app.projects.unapplied import FAMILY, MOVE_MODEL, Unapplied
+from tondo.app.projects.service.loading.unapplied import FAMILY, MOVE_MODEL, Unapplied
 from tondo.features.creations import Creation
 from tondo.features.fingerprint import silent
 from tondo.features.project_folders import DEFINITIONS_FILE, is_project

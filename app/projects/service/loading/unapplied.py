@@ -19,9 +19,9 @@ from pathlib import Path
 from tondo.app.control.resources import DEFINITIONS
 from tondo.app.control.yaml_places import read_documents
 from tondo.app.errors import BadInput
-from tondo.app.projects.repeated_keys import repeated_key_warnings
-from tondo.app.projects.source_lines import YAML
-from tondo.app.projects.unused_statements import unused_statement_warnings
+from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnings
+from tondo.app.projects.service.loading.source_lines import YAML
+from tondo.app.projects.service.loading.unused_statements import unused_statement_warnings
 from tondo.features.naming import short_name
 from tondo.features.project_folders import DEFINITIONS_FILE, is_project
 

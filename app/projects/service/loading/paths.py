@@ -17,14 +17,19 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.control.resources import Resource, make, of_definition, read_yaml
 from tondo.app.control.unit_warnings import bare_number_warnings
 from tondo.app.errors import BadInput, DefinitionError, NotFound
-from tondo.app.projects import dropped, model_checks, unapplied
-from tondo.app.projects.execution import located, run_file
-from tondo.app.projects.field_warnings import field_warnings
-from tondo.app.projects.lost_units import lost_unit_warnings
-from tondo.app.projects.model_names import model_name_warnings
-from tondo.app.projects.source_lines import YAML, placed_at, places_of
-from tondo.app.projects.stale_modules import stale_module_warnings
-from tondo.app.projects.unapplied import BIND_DEFINITION, FAMILY, MOVE_MODEL, Unapplied
+from tondo.app.projects.service.loading import dropped, model_checks, unapplied
+from tondo.app.projects.service.loading.execution import located, run_file
+from tondo.app.projects.service.loading.field_warnings import field_warnings
+from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
+from tondo.app.projects.service.loading.model_names import model_name_warnings
+from tondo.app.projects.service.loading.source_lines import YAML, placed_at, places_of
+from tondo.app.projects.service.loading.stale_modules import stale_module_warnings
+from tondo.app.projects.service.loading.unapplied import (
+    BIND_DEFINITION,
+    FAMILY,
+    MOVE_MODEL,
+    Unapplied,
+)
 from tondo.features.creations import Creation
 from tondo.features.definitions import Entity, FeatureService, FeatureView, RequestView, Source
 from tondo.features.library import Library

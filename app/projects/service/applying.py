@@ -22,11 +22,11 @@ from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.table_owners import check_new_tables
-from tondo.app.projects.history_notes import with_history_notes
-from tondo.app.projects.leftovers import leftover_warnings
-from tondo.app.projects.loading import check_against_tables, load_path, load_paths
-from tondo.app.projects.references import unknown_references
-from tondo.app.projects.unmatched_names import unmatched_names
+from tondo.app.projects.service.history_notes import with_history_notes
+from tondo.app.projects.service.leftovers import leftover_warnings
+from tondo.app.projects.service.loading.paths import check_against_tables, load_path, load_paths
+from tondo.app.projects.service.references import unknown_references
+from tondo.app.projects.service.unmatched_names import unmatched_names
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library
 from tondo.features.sources import Source

@@ -28,7 +28,7 @@ from tondo.app.surface.output import (
 from tondo.app.surface.session import here, platform
 
 if TYPE_CHECKING:
-    from tondo.app.projects.applying import PlannedChange
+    from tondo.app.projects.service.applying import PlannedChange
     from tondo.app.surface.remote import RemoteChange
 
 _MARKS = {"create": "+", "meaning": "~", "text": "=", "delete": "-", "unchanged": " "}
@@ -260,7 +260,7 @@ def _prints(change: Mapping[str, Any]) -> str:
 @contextmanager
 def _changing(paths: Sequence[Path]) -> Iterator[PlannedChange | RemoteChange]:
     """Plans to apply the paths, to an installation here or elsewhere."""
-    from tondo.app.projects.applying import change
+    from tondo.app.projects.service.applying import change
     from tondo.app.surface.remote import Remote
 
     installation = here()
