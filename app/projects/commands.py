@@ -190,7 +190,7 @@ def wait(
     timeout: Annotated[float, typer.Option(min=0, help="How many seconds to wait.")] = 60.0,
 ) -> None:
     """Wait until a resource reaches a phase or condition."""
-    from tondo.app.lifecycle.waiting import DELETED, wait_for, wait_until_deleted
+    from tondo.app.resources.service.waiting import DELETED, wait_for, wait_until_deleted
 
     kind, name = _address(address)
     look = partial(here().resource, kind, name)

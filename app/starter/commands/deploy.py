@@ -13,7 +13,7 @@ from tondo.app.control.progress import CANARY, INCONCLUSIVE, PAUSED, SHADOW, STE
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.data.service.load_remarks import left_out_remarks, rejection_remarks
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.lifecycle.waiting import wait_for
+from tondo.app.resources.service.waiting import wait_for
 from tondo.app.surface.python_api import Store
 from tondo.app.surface.remote import Remote
 from tondo.features.naming import short_name

@@ -1,0 +1,1 @@
+"""Applied resources: ``tondo get``, ``describe``, ``why``, ``wait`` and ``delete``."""
