@@ -19,6 +19,7 @@ from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
+from tondo.app.llm.commands import gateway
 from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
 from tondo.app.platform import entry_point
@@ -36,7 +37,6 @@ from tondo.app.surface import (
     keys,
     kubernetes,
     lifecycle,
-    llm,
     logs,
     metrics,
     signing_in,
@@ -134,7 +134,7 @@ app.add_typer(metrics.app, name="metrics")
 app.add_typer(experiments.app, name="experiment")
 app.add_typer(audit.app, name="audit")
 app.add_typer(keys.app, name="keys")
-app.add_typer(llm.app, name="llm")
+app.add_typer(gateway.app, name="llm")
 app.add_typer(tracking.app, name="mlflow")
 
 

@@ -12,8 +12,8 @@ from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make, of_definition
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.proof import write_proof
-from tondo.app.gateway.assembly import write_default_config
 from tondo.app.gateway.home import LlmHome
+from tondo.app.llm.service.assembly import write_default_config
 from tondo.app.monitoring.service.acting import keep_result
 from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.platform.compose import Platform

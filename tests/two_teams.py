@@ -15,7 +15,7 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.cli import run
 from tondo.app.control.documents import document_of
 from tondo.app.control.runs import RUNNING, record, run_status
-from tondo.app.gateway.assembly import open_prompts
+from tondo.app.llm.service.assembly import open_prompts
 from tondo.app.operations import data, gateway, people
 from tondo.app.operations.declaring import here
 from tondo.app.operations.subjects import families_in, home_of

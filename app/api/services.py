@@ -43,7 +43,7 @@ def stop_service(platform: Platform, service: Service) -> None:
         if cluster is None:
             return
         if service is GATEWAY:
-            from tondo.app.gateway.assembly import stop_gateway
+            from tondo.app.llm.service.assembly import stop_gateway
 
             stop_gateway(platform)
         else:
@@ -88,7 +88,7 @@ def _deploy(
     platform: Platform, cluster: Cluster, service: Service, timeout_s: float = math.inf
 ) -> None:
     if service is GATEWAY:
-        from tondo.app.gateway.assembly import deploy_gateway
+        from tondo.app.llm.service.assembly import deploy_gateway
 
         deploy_gateway(platform, cluster, timeout_s)
         return

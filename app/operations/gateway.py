@@ -8,11 +8,11 @@ from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from tondo.app.access.llm_keys import LlmKeyFile
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput, NotFound, TondoError
-from tondo.app.gateway import spending
 from tondo.app.gateway.home import LlmHome
+from tondo.app.llm.service import spending
+from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, of_caller, refuse_without
 from tondo.app.operations.subjects import SLASH
@@ -56,7 +56,7 @@ class Promotion(BaseModel):
 @operation("GET", "/llm/models", Role.VIEWER, Scope.CHOSEN)
 def list_models(platform: Platform) -> list[Data]:
     """The gateway's models with their targets and policies."""
-    from tondo.app.gateway.assembly import describe, load_config
+    from tondo.app.llm.service.assembly import describe, load_config
 
     return describe(load_config(LlmHome.of(platform).config))
 
@@ -114,7 +114,7 @@ def revoke_llm_key(platform: Platform, key: str) -> Data:
 @operation("GET", "/llm/prompts", Role.VIEWER, Scope.CHOSEN)
 def list_prompts(platform: Platform, who: Identity) -> list[Data]:
     """The stored prompts with their newest version and its last score."""
-    from tondo.app.gateway.assembly import open_prompts, open_runs
+    from tondo.app.llm.service.assembly import open_prompts, open_runs
 
     store, runs = open_prompts(platform), open_runs(platform)
     rows = []
@@ -145,7 +145,7 @@ def add_prompt(platform: Platform, who: Identity, prompt: str, request: Prompt) 
 
     ``PROJECT/NAME`` belongs to a project. Only operators store one for all.
     """
-    from tondo.app.gateway.assembly import open_prompts
+    from tondo.app.llm.service.assembly import open_prompts
 
     name = prompt.replace(SLASH, "/")
     if not (project_of(name) or who.may(Role.OPERATOR, EVERYWHERE)):
@@ -161,7 +161,7 @@ def promote_prompt(platform: Platform, who: Identity, prompt: str, request: Prom
 
     Requests that name no version get the one in ``production``.
     """
-    from tondo.app.gateway.assembly import open_prompts
+    from tondo.app.llm.service.assembly import open_prompts
 
     template = prompt_in(platform, who, prompt)
     refuse_without(who, Role.DEVELOPER, project_of(template.name) or EVERYWHERE)
@@ -172,7 +172,7 @@ def promote_prompt(platform: Platform, who: Identity, prompt: str, request: Prom
 
 def prompt_in(platform: Platform, who: Identity, reference: str) -> PromptTemplate:
     """The prompt ``NAME``, ``NAME@VERSION`` or ``NAME@LABEL``. Raises NotFound."""
-    from tondo.app.gateway.assembly import open_prompts
+    from tondo.app.llm.service.assembly import open_prompts
 
     name, _, version = reference.replace(SLASH, "/").partition("@")
     project = project_of(name)

@@ -104,7 +104,7 @@ ONLY_HERE_MAY = {
     "app/operations/tool_server": {"anyio", "mcp"},
     "app/platform/postgres": {"psycopg"},
     "app/platform/postgres_link": {"psycopg"},
-    "app/gateway/trials": {"bastioncorpus", "faker"},
+    "app/llm/service/trials": {"bastioncorpus", "faker"},
     "app/demo/plain": {"xgboost"},
     "app/starter/service/draft/trial_model": {"xgboost"},
     "app/backup/copying": {"lmdb"},

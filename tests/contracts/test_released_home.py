@@ -17,10 +17,10 @@ import pytest
 
 from tests.gateway_world import ask
 from tests.released_home import RELEASED, unpacked
-from tondo.app.gateway.assembly import make_gateway
 from tondo.app.gateway.home import LlmHome
-from tondo.app.gateway.ledger import read_balances
 from tondo.app.lifecycle.replica import make_replica
+from tondo.app.llm.service.assembly import make_gateway
+from tondo.app.llm.service.ledger import read_balances
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.clock import SystemClock

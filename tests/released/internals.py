@@ -143,8 +143,8 @@ async def prediction_service() -> AsyncIterator[Any]:
 @asynccontextmanager
 async def gateway() -> AsyncIterator[Any]:
     """Runs a replica of the gateway."""
-    from tondo.app.gateway.assembly import make_gateway
     from tondo.app.gateway.home import LlmHome
+    from tondo.app.llm.service.assembly import make_gateway
     from tondo.genai_gateway.clock import SystemClock
     from tondo.genai_gateway.money.sqlite import SqliteLedger
 
@@ -180,7 +180,7 @@ def reconcile() -> None:
 
 def add_prompt_evaluation(prompt: str) -> None:
     """Stores scores for the first version of a prompt, as ``tondo llm evaluate`` does."""
-    from tondo.app.gateway.assembly import open_runs
+    from tondo.app.llm.service.assembly import open_runs
 
     platform = open_platform()
     runs = open_runs(platform)

@@ -33,7 +33,7 @@ exec(sys.argv[2])
 TONDO = "from tondo.app.cli import run; sys.exit(run(sys.argv[3:]))"
 PARTS = """
 from tondo.actors.online import event_writer, feature_cache, prediction_writer, stream_worker
-from tondo.app.gateway.ledger import redis_place
+from tondo.app.llm.service.ledger import redis_place
 from tondo.app.lifecycle import plane_on_ray, replica, status
 from tondo.app.platform.compose import open_platform
 from tondo.training import run

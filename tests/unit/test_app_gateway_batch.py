@@ -11,9 +11,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.gateway import batch
-from tondo.app.gateway.answers import AnswerLog, RowAnswer
-from tondo.app.gateway.batch import RowRequest, answer_file
+from tondo.app.llm.service import batch
+from tondo.app.llm.service.answers import AnswerLog, RowAnswer
+from tondo.app.llm.service.batch import RowRequest, answer_file
 from tondo.genai_gateway.errors import GatewayError
 
 REQUEST = RowRequest(model="echo", column="text")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tondo.app.cli import run
-from tondo.app.gateway.assembly import not_started
+from tondo.app.llm.service.assembly import not_started
 from tondo.genai_gateway.records.audit import AuditFile
 
 

@@ -13,8 +13,8 @@ import pytest
 from tests.gateway_world import Received, Wire, chat_completion, open_test_gateway
 from tests.served_gateway import served
 from tondo.app.cli import run
-from tondo.app.gateway.answers import AnswerLog
-from tondo.app.gateway.batch import BatchAnswers, RowRequest
+from tondo.app.llm.service.answers import AnswerLog
+from tondo.app.llm.service.batch import BatchAnswers, RowRequest
 from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.settings import load_settings
 from tondo.genai_gateway.keys import Caller

@@ -11,9 +11,9 @@ import yaml
 
 from tondo.app.control.resources import read_yaml
 from tondo.app.errors import BadInput, TondoError
-from tondo.app.gateway.assembly import load_config
-from tondo.app.gateway.evaluation import Grading, read_cases
-from tondo.app.gateway.prompt_files import read_prompt, read_schema
+from tondo.app.llm.service.assembly import load_config
+from tondo.app.llm.service.evaluation import Grading, read_cases
+from tondo.app.llm.service.prompt_files import read_prompt, read_schema
 from tondo.app.platform.settings import CONFIGS, changed_settings, recorded_settings
 from tondo.app.projects.here import project_here
 from tondo.app.projects.service.training_settings import read_settings

@@ -8,7 +8,7 @@ import re
 import orjson
 import pytest
 
-from tondo.app.gateway.trials import PolicyTrial
+from tondo.app.llm.service.trials import PolicyTrial
 from tondo.genai_gateway.guardrails.detector import PatternDetector, find_in
 from tondo.genai_gateway.guardrails.injection import injection_score
 from tondo.genai_gateway.guardrails.personal import personal_detector

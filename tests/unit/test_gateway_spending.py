@@ -12,9 +12,9 @@ import pytest
 
 from tests.gateway_exchange import asking, exchange
 from tests.gateway_world import chat, chat_completion
-from tondo.app.access.llm_keys import LlmKeyFile
 from tondo.app.gateway.home import LlmHome
-from tondo.app.gateway.spending import accounts
+from tondo.app.llm.service.keys import LlmKeyFile
+from tondo.app.llm.service.spending import accounts
 from tondo.app.platform.compose import open_platform
 from tondo.app.platform.home import Home
 from tondo.genai_gateway.clock import SECOND

@@ -90,7 +90,7 @@ def llm(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
     config, charts = LlmHome.of(platform).config, charts_of(request, platform, _LLM, who)
     if not config.exists():
         return page("llm", who, models=[])
-    from tondo.app.gateway.assembly import describe, load_config  # needs the extra llm
+    from tondo.app.llm.service.assembly import describe, load_config  # needs the extra llm
 
     models, spend = describe(load_config(config)), gateway.spend(platform, who, unlimited=True)
     used = gateway.costs(platform, who)

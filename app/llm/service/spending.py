@@ -6,10 +6,10 @@ from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
-from tondo.app.access.llm_keys import LlmKeyFile
 from tondo.app.errors import BadInput
 from tondo.app.gateway.home import LlmHome
-from tondo.app.gateway.ledger import read_balances
+from tondo.app.llm.service.keys import LlmKeyFile
+from tondo.app.llm.service.ledger import read_balances
 from tondo.app.platform.compose import Platform
 from tondo.features.durations import DAY
 from tondo.genai_gateway.money.ledger import Meter
@@ -59,7 +59,7 @@ def _budget(platform: Platform, kind: str, name: str) -> float:
         return float(next(entries, {}).get("usd_per_month") or 0)
     if not home.config.exists():
         return 0.0
-    from tondo.app.gateway.assembly import load_config
+    from tondo.app.llm.service.assembly import load_config
 
     projects = load_config(home.config).projects
     limits = projects.get(name) or projects.get("*")

@@ -11,8 +11,8 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.gateway.answers import AnswerLog, RowAnswer
-from tondo.app.gateway.client import LlmClient
+from tondo.app.llm.service.answers import AnswerLog, RowAnswer
+from tondo.app.llm.service.gateway_client import LlmClient
 from tondo.features.offline.outputs import scratch_beside, write_tables
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format

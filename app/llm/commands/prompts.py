@@ -24,7 +24,7 @@ from tondo.app.surface.output import (
 from tondo.app.surface.session import here, platform
 
 if TYPE_CHECKING:
-    from tondo.app.gateway.evaluation import VersionScore
+    from tondo.app.llm.service.evaluation import VersionScore
     from tondo.genai_gateway.prompts.template import PromptTemplate
 
 _MOST_SHOWN = 20
@@ -45,7 +45,7 @@ def add(
     file: Annotated[Path, typer.Argument(help="YAML or JSON: model, messages, variables, …")],
 ) -> None:
     """Store a prompt as a new version, unless its content is unchanged."""
-    from tondo.app.gateway.prompt_files import read_prompt
+    from tondo.app.llm.service.prompt_files import read_prompt
 
     say(f"{here().add_prompt(name, read_prompt(file))} is stored")
 
@@ -96,10 +96,10 @@ def evaluate(
     """Score versions of a prompt, or models, on the same cases, and show the worst answers."""
     import asyncio
 
-    from tondo.app.gateway.assembly import open_runs
-    from tondo.app.gateway.client import LlmClient, llm_address
-    from tondo.app.gateway.evaluation import GRADERS, Grading, read_cases, score_versions
-    from tondo.app.gateway.prompt_files import read_schema
+    from tondo.app.llm.service.assembly import open_runs
+    from tondo.app.llm.service.evaluation import GRADERS, Grading, read_cases, score_versions
+    from tondo.app.llm.service.gateway_client import LlmClient, llm_address
+    from tondo.app.llm.service.prompt_files import read_schema
     from tondo.app.platform.change_record import on_record
 
     if grader not in GRADERS:
@@ -160,8 +160,8 @@ def batch(
 
     If it is interrupted, run the same command again to resume.
     """
-    from tondo.app.gateway.batch import RowRequest, answer_file
-    from tondo.app.gateway.client import llm_address
+    from tondo.app.llm.service.batch import RowRequest, answer_file
+    from tondo.app.llm.service.gateway_client import llm_address
     from tondo.app.platform.cluster import connect
     from tondo.app.platform.other_nodes import without_home
 

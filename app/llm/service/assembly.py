@@ -17,7 +17,7 @@ from tondo.app.access.provider_secrets import bring_back, put_aside
 from tondo.app.backup.standby import at_home
 from tondo.app.errors import NotFound, SettingsError, Unavailable
 from tondo.app.gateway.home import LlmHome
-from tondo.app.gateway.ledger import start_ledger
+from tondo.app.llm.service.ledger import start_ledger
 from tondo.app.platform.cluster import NAMESPACE, Cluster, connected
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.other_nodes import beside
@@ -61,7 +61,7 @@ def write_default_config(home: LlmHome) -> bool:
 
 def build_gateway(home: str, replica: str) -> GatewayApp:
     """Builds a gateway for the installation at ``home``; Serve calls this in each replica."""
-    from tondo.app.gateway.ledger import open_ledger
+    from tondo.app.llm.service.ledger import open_ledger
     from tondo.features.ray_internals import listen_on_own_address
     from tondo.genai_gateway.on_ray import RayMeters
     from tondo.serving.web.response_buffering import answer_in_one_write

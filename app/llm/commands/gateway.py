@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.errors import BadInput, NotFound, Unavailable
-from tondo.app.surface import llm_prompts
+from tondo.app.llm.commands import prompts
 from tondo.app.surface.output import Output, OutputOption, fields, note, say, show_list
 from tondo.app.surface.session import here, platform
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 app = typer.Typer(help="The GenAI Gateway: one API for many language models.", no_args_is_help=True)
 keys = typer.Typer(help="API keys for the gateway.", no_args_is_help=True)
 app.add_typer(keys, name="keys")
-llm_prompts.register(app)
+prompts.register(app)
 
 Name = Annotated[str, typer.Argument(help="The name of the key.")]
 
@@ -38,7 +38,7 @@ def init() -> None:
 
 def _write_config(home: LlmHome) -> bool:
     """Writes the default configuration if there is none; returns whether it did."""
-    from tondo.app.gateway.assembly import write_default_config
+    from tondo.app.llm.service.assembly import write_default_config
     from tondo.app.platform.change_record import PLATFORM, on_record
     from tondo.app.platform.services import GATEWAY
 
@@ -52,8 +52,8 @@ def _write_config(home: LlmHome) -> bool:
 def start() -> None:
     """Deploy the gateway, or apply a changed configuration. The platform must be running."""
     from tondo.app.api.services import start_service
-    from tondo.app.gateway.assembly import load_config
-    from tondo.app.gateway.trials import PolicyTrial
+    from tondo.app.llm.service.assembly import load_config
+    from tondo.app.llm.service.trials import PolicyTrial
     from tondo.app.platform.change_record import PLATFORM, failure_on_record
     from tondo.app.platform.services import GATEWAY
 
@@ -125,8 +125,8 @@ def try_on_file(
     output: OutputOption = Output.table,
 ) -> None:
     """Test a policy on each line of a file. Nothing is sent to a model."""
-    from tondo.app.gateway.assembly import load_config
-    from tondo.app.gateway.trials import PolicyTrial
+    from tondo.app.llm.service.assembly import load_config
+    from tondo.app.llm.service.trials import PolicyTrial
 
     policies = load_config(_home().config).policies
     if policy not in policies:
@@ -152,7 +152,7 @@ def try_on_file(
 @app.command()
 def detectors(output: OutputOption = Output.table) -> None:
     """Measure the accuracy of the detectors on public data."""
-    from tondo.app.gateway.trials import measure_detectors
+    from tondo.app.llm.service.trials import measure_detectors
 
     columns = {
         "DETECTOR": lambda row: row["detector"],

@@ -1,0 +1,1 @@
+"""Manages the GenAI Gateway: its keys, spending, prompts, batches and evaluations."""
