@@ -19,6 +19,7 @@ from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
+from tondo.app.keys import commands as keys
 from tondo.app.llm.commands import gateway
 from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
@@ -34,7 +35,6 @@ from tondo.app.surface import (
     capacity,
     console,
     demo,
-    keys,
     kubernetes,
     lifecycle,
     logs,

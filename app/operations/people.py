@@ -9,12 +9,12 @@ from pydantic import BaseModel, ConfigDict, Field
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.service import KEY
 from tondo.app.gateway.home import LlmHome
-from tondo.app.lifecycle.api_keys import active_keys
-from tondo.app.lifecycle.api_keys import create_key as make_key
-from tondo.app.lifecycle.api_keys import revoke_key as revoke
+from tondo.app.keys.service import owners
+from tondo.app.keys.service.api_keys import active_keys
+from tondo.app.keys.service.api_keys import create_key as make_key
+from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.lifecycle.audit import changes as decisions
 from tondo.app.lifecycle.audit import verify
-from tondo.app.operations import key_owners
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.project_audit import visible_entries
@@ -47,7 +47,7 @@ def audit(
     Members get the entries about their projects.
     """
     kind, _, name = of.partition("/")
-    project = key_owners.default_project(who)
+    project = owners.default_project(who)
     if project and name and "/" not in name and kind.lower().removesuffix("s") == KEY.lower():
         of = f"{KEY}/{project}/{name}"
     return visible_entries(platform, who, decisions(platform, of, actor, since))
@@ -65,7 +65,7 @@ def list_keys(platform: Platform, who: Identity) -> list[Data]:
     keys = active_keys(platform)
     if who.may(Role.OPERATOR, EVERYWHERE):
         return keys
-    prefix = f"{key_owners.default_project(who)}/"
+    prefix = f"{owners.default_project(who)}/"
     return [
         {**key, "name": key["name"].removeprefix(prefix)}
         for key in keys
@@ -81,11 +81,11 @@ def create_key(platform: Platform, who: Identity, request: NewKey) -> Data:
     """
     only, role, projects = request.only, request.role, request.projects
     length = None if request.length is None else read_duration(request.length)
-    name = key_owners.stored_name(who, request.name, projects)
-    key_owners.check_role(who, role)
+    name = owners.stored_name(who, request.name, projects)
+    owners.check_role(who, role)
     if (project := project_of_key(name)) and set(projects) <= {project}:
-        key_owners.check_patterns(platform, project, only)
-        only, projects = (only, [project]) if role else (only or [*key_owners.EVERYTHING], [])
+        owners.check_patterns(platform, project, only)
+        only, projects = (only, [project]) if role else (only or [*owners.EVERYTHING], [])
     remarks = _unknown_projects(platform, who, {*projects, project} - {""})
     key = make_key(platform, name, only, length, role, projects)
     return {"name": request.name, "key": key, **({"remarks": remarks} if remarks else {})}
@@ -107,7 +107,7 @@ def _unknown_projects(platform: Platform, who: Identity, projects: set[str]) -> 
 def revoke_key(platform: Platform, who: Identity, key: str) -> Data:
     """Revokes an API key. Owners can revoke the keys of their projects."""
     key = key.replace(SLASH, "/")
-    revoke(platform, key_owners.stored_name(who, key))
+    revoke(platform, owners.stored_name(who, key))
     return {"revoked": key}
 
 
