@@ -15,6 +15,7 @@ import typer
 
 from tondo import __version__
 from tondo.app.alerts import commands as alerts
+from tondo.app.audit.commands import audit, watch
 from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
@@ -29,7 +30,6 @@ from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
 from tondo.app.surface import (
     agents,
-    audit,
     backup,
     bench,
     capacity,
@@ -43,7 +43,6 @@ from tondo.app.surface import (
     slo,
     top,
     tracking,
-    watch,
 )
 from tondo.app.surface.output import note
 from tondo.app.surface.repeated_options import repeated_option_warnings

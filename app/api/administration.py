@@ -14,7 +14,7 @@ from tondo.app.access.single_sign_on import sign_on_info
 from tondo.app.api.console.rendering import HOME
 from tondo.app.api.console.sessions import Sessions
 from tondo.app.api.routing import Caller, Installed, Routes
-from tondo.app.lifecycle.audit import START, changes_since
+from tondo.app.audit.service.log import START, changes_since
 from tondo.app.operations import people
 from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.declaring import Scope

@@ -18,11 +18,11 @@ from typing import Any, cast
 
 import orjson
 
+from tondo.app.audit.service.log import is_decided
+from tondo.app.audit.service.rows import later_outcomes, of_entry, of_event, with_trainers
 from tondo.app.backup.copying import Record
 from tondo.app.backup.restoring import Data, report_row
 from tondo.app.control.service import KEY
-from tondo.app.lifecycle.audit import is_decided
-from tondo.app.lifecycle.audit_rows import later_outcomes, of_entry, of_event, with_trainers
 from tondo.app.platform.change_record import PLATFORM, settle
 from tondo.app.platform.changes import ACCESS, DONE, INTERRUPTED, NOT_RECORDED, RUNNING, Change
 from tondo.app.platform.compose import Platform

@@ -13,6 +13,7 @@ from typing import Any
 from uuid import uuid4
 
 from tondo.app.access.keys import ensure_operator_key
+from tondo.app.audit.service.record_marks import mark_records
 from tondo.app.backup.standby import is_kept, take_over
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.lifecycle.down import forget
@@ -25,7 +26,6 @@ from tondo.app.lifecycle.head import (
     start_head,
 )
 from tondo.app.lifecycle.ports import check_ports
-from tondo.app.lifecycle.record_marks import mark_records
 from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.clients import missing_clients
 from tondo.app.platform.cluster import (

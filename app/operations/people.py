@@ -7,17 +7,17 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.audit.service.log import changes as decisions
+from tondo.app.audit.service.log import verify
+from tondo.app.audit.service.visibility import visible_entries
 from tondo.app.control.service import KEY
 from tondo.app.gateway.home import LlmHome
 from tondo.app.keys.service import owners
 from tondo.app.keys.service.api_keys import active_keys
 from tondo.app.keys.service.api_keys import create_key as make_key
 from tondo.app.keys.service.api_keys import revoke_key as revoke
-from tondo.app.lifecycle.audit import changes as decisions
-from tondo.app.lifecycle.audit import verify
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
-from tondo.app.operations.project_audit import visible_entries
 from tondo.app.operations.subjects import SLASH
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration

@@ -96,7 +96,7 @@ class Store(Installation):
 
         ``since`` is the ``token`` of an earlier change, after which it goes on, or ``start``.
         """
-        from tondo.app.lifecycle.audit import follow
+        from tondo.app.audit.service.log import follow
 
         return map(Result, follow(self._platform, since))
 

@@ -13,7 +13,7 @@ from ray.job_submission import JobSubmissionClient
 from ray.util.state.api import StateApiClient
 
 from tests.unit.test_app_job_identity import World, world
-from tondo.app.lifecycle.audit import changes
+from tondo.app.audit.service.log import changes
 from tondo.app.platform import jobs
 from tondo.app.platform.submitters import JOBS_VARIABLE, current_submitter
 

@@ -11,10 +11,10 @@ import pytest
 
 import tondo as api
 from tests.conftest import Tondo
+from tondo.app.audit.service.record_marks import mark_records
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
 from tondo.app.gateway.home import LlmHome
-from tondo.app.lifecycle.record_marks import mark_records
 from tondo.app.operations.tools import TOOLS
 from tondo.app.platform import change_record
 from tondo.app.platform.compose import Platform, open_platform

@@ -12,15 +12,15 @@ import pytest
 
 import tondo as api
 from tests.conftest import Tondo
+from tondo.app.audit.commands.watch import _line
+from tondo.app.audit.service.log import NOW, changes, changes_since, verify
 from tondo.app.control import runs
 from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, QuotaUsedUp, TondoError
-from tondo.app.lifecycle.audit import NOW, changes, changes_since, verify
 from tondo.app.operations.audit_entries import outcome_in
 from tondo.app.platform import change_record
 from tondo.app.platform.change_record import on_record, put_on_record
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.surface.output import Output
-from tondo.app.surface.watch import _line
 from tondo.genai_gateway.records.chain import chained_line
 from tondo.serving.errors import Forbidden
 

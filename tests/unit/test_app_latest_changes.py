@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from tondo.app.audit.service import log
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import Status, make
-from tondo.app.lifecycle import audit
 from tondo.app.platform.change_record import put_on_record
 from tondo.app.platform.compose import open_platform
 from tondo.features.durations import SECOND
@@ -29,7 +29,7 @@ def test_old_key_changes_do_not_displace_newer_decisions(phases: int) -> None:
         for number in range(phases):
             clock.advance(SECOND)
             catalog.set_status("Project", "shop", Status(1, f"Phase{number}"))
-    rows = audit.latest(platform, 3, lambda row: True)
+    rows = log.latest(platform, 3, lambda row: True)
     assert [row["subject"] for row in rows] == ["Project/shop", "Key/d", "Key/c"]
 
 
@@ -38,5 +38,5 @@ def test_only_the_end_of_a_long_log_is_read(monkeypatch: pytest.MonkeyPatch) -> 
     platform = open_platform()
     for name in "abcd":
         put_on_record(platform, "Key", name, "grant")
-    monkeypatch.setattr(audit, "_RECENT_BYTES", 1)
-    assert [row["subject"] for row in audit.latest(platform, 3, lambda row: True)] == ["Key/d"]
+    monkeypatch.setattr(log, "_RECENT_BYTES", 1)
+    assert [row["subject"] for row in log.latest(platform, 3, lambda row: True)] == ["Key/d"]

@@ -19,9 +19,9 @@ import tondo as python_api
 from tests.loopback import on_port
 from tondo.app.api import ray_jobs
 from tondo.app.api.application import build_app
+from tondo.app.audit.service.log import changes as audit_log
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make
-from tondo.app.lifecycle.audit import changes as audit_log
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.submitters import Submitter, variables_for

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.lifecycle.audit import changes
-from tondo.app.operations.project_audit import visible_entries
+from tondo.app.audit.service.log import changes
+from tondo.app.audit.service.visibility import visible_entries
 from tondo.app.platform.compose import open_platform
 
 SCRIPT = """

@@ -38,8 +38,8 @@ from tondo.app.api.console.rendering import HOME
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import Tracking
 from tondo.app.api.tracking.recording import record_ended
+from tondo.app.audit.service.log import changes as audit_log
 from tondo.app.errors import TondoError
-from tondo.app.lifecycle.audit import changes as audit_log
 from tondo.app.operations.declaring import is_body
 from tondo.app.operations.tools import TOOLS
 from tondo.app.platform import jobs

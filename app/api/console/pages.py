@@ -20,6 +20,7 @@ from tondo.app.api.console.rendering import HERE, page
 from tondo.app.api.listing import page_of
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.audit.service.log import latest
 from tondo.app.control.documents import document_of
 from tondo.app.control.history import history_of
 from tondo.app.control.progress import progress_of
@@ -28,7 +29,6 @@ from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments.service.page import report_page
-from tondo.app.lifecycle.audit import latest
 from tondo.app.lifecycle.service_levels import ModelLevels, measured, unhealthy
 from tondo.app.models.service.versions import find_version, on_record
 from tondo.app.operations import features as feature_operations

@@ -9,8 +9,8 @@ from typing import Annotated, Any
 import orjson
 import typer
 
+from tondo.app.audit.commands.audit import action_in
 from tondo.app.errors import usage
-from tondo.app.surface.audit import action_in
 from tondo.app.surface.output import Output, OutputOption, as_yaml, brief, say
 from tondo.app.surface.session import here
 

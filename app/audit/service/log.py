@@ -12,12 +12,8 @@ from itertools import islice, takewhile
 from operator import itemgetter
 from typing import Any, cast
 
-from tondo.app.control.catalog import PHASE, Catalog, Event
-from tondo.app.control.event_chain import SEAL
-from tondo.app.control.kinds import kind_of
-from tondo.app.control.service import KEY
-from tondo.app.errors import BadInput, Conflict, DamagedData
-from tondo.app.lifecycle.audit_rows import (
+from tondo.app.audit.service.record_marks import MARK, lost_records
+from tondo.app.audit.service.rows import (
     joined,
     later_outcomes,
     of_change,
@@ -25,7 +21,11 @@ from tondo.app.lifecycle.audit_rows import (
     of_event,
     with_trainers,
 )
-from tondo.app.lifecycle.record_marks import MARK, lost_records
+from tondo.app.control.catalog import PHASE, Catalog, Event
+from tondo.app.control.event_chain import SEAL
+from tondo.app.control.kinds import kind_of
+from tondo.app.control.service import KEY
+from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.platform.change_record import MLFLOW, PLATFORM, lines_after, recorded_changes, settle
 from tondo.app.platform.changes import ACCESS, Change
 from tondo.app.platform.compose import Platform
