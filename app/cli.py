@@ -16,6 +16,7 @@ import typer
 from tondo import __version__
 from tondo.app.alerts import commands as alerts
 from tondo.app.audit.commands import audit, watch
+from tondo.app.backup import commands as backup
 from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
@@ -30,7 +31,6 @@ from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
 from tondo.app.surface import (
     agents,
-    backup,
     bench,
     capacity,
     console,

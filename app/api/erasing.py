@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from tondo.app.api.starting import serve_all
-from tondo.app.backup.rewriting import erase_in_backups, has_leftovers
+from tondo.app.backup.service.rewriting import erase_in_backups, has_leftovers
 from tondo.app.erasure import job
 from tondo.app.erasure.audit import failures_recorded, record_attempt
 from tondo.app.erasure.proof import write_proof

@@ -18,7 +18,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.backup.standby import Standby, is_kept
+from tondo.app.backup.service.standby import Standby, is_kept
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure import feature_values
 from tondo.app.erasure.copies import SERVED

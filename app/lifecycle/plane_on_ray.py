@@ -34,7 +34,7 @@ from tondo.app.automation.service.rules import make_rules
 from tondo.app.automation.service.schedules import Schedules
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewSchedules
-from tondo.app.backup.standby import Standby, at_home, is_kept
+from tondo.app.backup.service.standby import Standby, at_home, is_kept
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
 from tondo.app.control.progress import Replica, Slot

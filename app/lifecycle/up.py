@@ -14,7 +14,7 @@ from uuid import uuid4
 
 from tondo.app.access.keys import ensure_operator_key
 from tondo.app.audit.service.record_marks import mark_records
-from tondo.app.backup.standby import is_kept, take_over
+from tondo.app.backup.service.standby import is_kept, take_over
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.lifecycle.down import forget
 from tondo.app.lifecycle.head import (

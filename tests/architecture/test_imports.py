@@ -107,7 +107,7 @@ ONLY_HERE_MAY = {
     "app/llm/service/trials": {"bastioncorpus", "faker"},
     "app/demo/plain": {"xgboost"},
     "app/starter/service/draft/trial_model": {"xgboost"},
-    "app/backup/copying": {"lmdb"},
+    "app/backup/service/copying": {"lmdb"},
     "app/bench/arms/mlflow_registry": {"mlflow"},
     "app/bench/arms/nothing_mlserver": {"mlserver"},
     "app/bench/arms/own_server": {"fastapi", "joblib", "pandas"},

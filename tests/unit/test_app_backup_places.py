@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.backup.restoring import backup_places
+from tondo.app.backup.service.restoring import backup_places
 from tondo.app.platform.change_record import PLATFORM, put_on_record
 from tondo.app.platform.compose import open_platform
 

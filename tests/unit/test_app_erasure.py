@@ -38,8 +38,8 @@ from tests.erasure_world import (
     values_of,
     write_csv,
 )
-from tondo.app.backup.copying import backups_in
-from tondo.app.backup.rewriting import erase_in_backups
+from tondo.app.backup.service.copying import backups_in
+from tondo.app.backup.service.rewriting import erase_in_backups
 from tondo.app.cli import run
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import of_definition

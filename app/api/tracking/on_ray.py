@@ -16,7 +16,7 @@ from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import PREFIX, Tracking
 from tondo.app.api.tracking.recording import record_ended
 from tondo.app.api.tracking.server import open_server
-from tondo.app.backup.standby import at_home
+from tondo.app.backup.service.standby import at_home
 from tondo.app.platform.home import Home
 from tondo.app.platform.other_nodes import beside
 from tondo.app.platform.services import MLFLOW

@@ -14,7 +14,7 @@ import yaml
 
 from tondo.app.access.keys import write_private
 from tondo.app.access.provider_secrets import bring_back, put_aside
-from tondo.app.backup.standby import at_home
+from tondo.app.backup.service.standby import at_home
 from tondo.app.errors import NotFound, SettingsError, Unavailable
 from tondo.app.gateway.home import LlmHome
 from tondo.app.llm.service.ledger import start_ledger

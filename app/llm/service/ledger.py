@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tondo.app.backup.standby import at_home
+from tondo.app.backup.service.standby import at_home
 from tondo.app.errors import Unavailable
 from tondo.app.gateway.home import LlmHome
 from tondo.app.platform.cluster import NAMESPACE, connect

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from tondo.app.backup.copying import (
+from tondo.app.backup.service.copying import (
     DIGESTS,
     Copied,
     Record,
@@ -24,7 +24,7 @@ from tondo.app.backup.copying import (
     stamp,
     write_record,
 )
-from tondo.app.backup.stored import FILES, backups_on, remove_old, store_record
+from tondo.app.backup.service.stored import FILES, backups_on, remove_old, store_record
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.other_nodes import moving
 from tondo.app.platform.settings import lacking_for_nodes

@@ -32,8 +32,8 @@ def backup(
 
     Files that have not changed since the last backup in the folder take no space again.
     """
-    from tondo.app.backup.making import back_up, existing_home
-    from tondo.app.backup.stored import back_up_to, is_stored, on_disk
+    from tondo.app.backup.service.making import back_up, existing_home
+    from tondo.app.backup.service.stored import back_up_to, is_stored, on_disk
     from tondo.app.platform.change_record import PLATFORM, on_record
 
     existing_home(platform())
@@ -64,10 +64,10 @@ def restore(
 
     The present home is renamed, not deleted.
     """
-    from tondo.app.backup.restoring import backup_places, failed_restore_on_record
-    from tondo.app.backup.restoring import restore as bring_back
-    from tondo.app.backup.stored import fetched, is_stored, on_disk
-    from tondo.app.lifecycle.restored_audit import carry_over
+    from tondo.app.backup.service.restored_audit import carry_over
+    from tondo.app.backup.service.restoring import backup_places, failed_restore_on_record
+    from tondo.app.backup.service.restoring import restore as bring_back
+    from tondo.app.backup.service.stored import fetched, is_stored, on_disk
     from tondo.app.platform.change_record import PLATFORM, put_on_record
 
     with progress("restore", in_logs=True) as advance, ExitStack() as held:
@@ -99,7 +99,7 @@ def restore(
 
 def _recorded_place(place: str) -> str:
     """A place for the audit log, by which erasures find backups from any working directory."""
-    from tondo.app.backup.stored import is_stored, on_disk
+    from tondo.app.backup.service.stored import is_stored, on_disk
 
     is_relative = not is_stored(place) and not on_disk(place).is_absolute()
     return str(on_disk(place).absolute()) if is_relative else place
@@ -109,7 +109,7 @@ def transfer(
     where: Annotated[Where, typer.Argument(help="Where they should be.")],
 ) -> None:
     """Move tables, models and resources to the servers in the settings, or back to the home."""
-    from tondo.app.backup.transfer import transfer as move
+    from tondo.app.backup.service.transfer import transfer as move
     from tondo.app.platform.change_record import PLATFORM, failure_on_record
 
     attempt = failure_on_record(platform(), PLATFORM, "state", "transfer", f"to {where}")

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.backup.copying import DIGESTS
+from tondo.app.backup.service.copying import DIGESTS
 
 
 def content_digest(backup: Path) -> str:

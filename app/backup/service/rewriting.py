@@ -9,11 +9,18 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from tondo.app.backup.copying import HOME, RECORD, Copier, backups_in, read_record, write_record
-from tondo.app.backup.erased import content_digest
-from tondo.app.backup.making import LEFT, alone, copy_home
-from tondo.app.backup.restoring import backup_places, copy_checked
-from tondo.app.backup.stored import (
+from tondo.app.backup.service.copying import (
+    HOME,
+    RECORD,
+    Copier,
+    backups_in,
+    read_record,
+    write_record,
+)
+from tondo.app.backup.service.erased import content_digest
+from tondo.app.backup.service.making import LEFT, alone, copy_home
+from tondo.app.backup.service.restoring import backup_places, copy_checked
+from tondo.app.backup.service.stored import (
     backups_on,
     fetched,
     is_stored,

@@ -14,8 +14,15 @@ from typing import Any, cast
 
 import orjson
 
-from tondo.app.backup.copying import HOME, Record, backup_at, read_digests, read_record, stamp
-from tondo.app.backup.erased import undone_erasures
+from tondo.app.backup.service.copying import (
+    HOME,
+    Record,
+    backup_at,
+    read_digests,
+    read_record,
+    stamp,
+)
+from tondo.app.backup.service.erased import undone_erasures
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.platform.change_record import PLATFORM, record_failure, recorded_changes
 from tondo.app.platform.changes import UNSUCCESSFUL

@@ -20,8 +20,8 @@ import orjson
 
 from tondo.app.audit.service.log import is_decided
 from tondo.app.audit.service.rows import later_outcomes, of_entry, of_event, with_trainers
-from tondo.app.backup.copying import Record
-from tondo.app.backup.restoring import Data, report_row
+from tondo.app.backup.service.copying import Record
+from tondo.app.backup.service.restoring import Data, report_row
 from tondo.app.control.service import KEY
 from tondo.app.platform.change_record import PLATFORM, settle
 from tondo.app.platform.changes import ACCESS, DONE, INTERRUPTED, NOT_RECORDED, RUNNING, Change

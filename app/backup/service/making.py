@@ -16,7 +16,7 @@ from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 
-from tondo.app.backup.copying import (
+from tondo.app.backup.service.copying import (
     HOME,
     Copier,
     Record,

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.backup.copying import stamp
+from tondo.app.backup.service.copying import stamp
 from tondo.app.control.catalog import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.platform.change_record import PLATFORM, on_record
