@@ -11,7 +11,7 @@ import pyarrow as pa
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import make, of_definition
 from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.erasure.proof import write_proof
+from tondo.app.erasure.service.proof import write_proof
 from tondo.app.gateway.home import LlmHome
 from tondo.app.llm.service.assembly import write_default_config
 from tondo.app.monitoring.service.acting import keep_result

@@ -11,7 +11,7 @@ from tondo.app.access.roles import Role
 from tondo.app.api.project_metrics import visible_lines
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
-from tondo.app.erasure.proof import proofs, redacted
+from tondo.app.erasure.service.proof import proofs, redacted
 from tondo.app.errors import NotFound
 from tondo.app.monitoring.service.acting import results
 from tondo.app.monitoring.service.latest_answers import latest_answers

@@ -23,7 +23,7 @@ from tests.unit.test_app_online_jobs import LIBRARY, NOON, VIEW, nothing, plan
 from tondo.actors.online.feature_cache import CachePool, start_feature_cache
 from tondo.app.control.plane import cache_actors
 from tondo.app.data.service.online import materialize
-from tondo.app.erasure.job import erase, subject_of
+from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.lifecycle.doctor import examine
 from tondo.app.lifecycle.plane_on_ray import build_cache
 from tondo.app.lifecycle.replica import make_replica

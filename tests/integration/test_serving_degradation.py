@@ -23,7 +23,7 @@ from tondo.app.control.plan import plan as plan_of
 from tondo.app.control.resources import make, of_definition
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.outage_snapshots import is_due, take
-from tondo.app.erasure.job import erase, subject_of
+from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.lifecycle.replica import make_replica
 from tondo.app.platform.compose import Platform
 from tondo.features import FeatureService

@@ -43,9 +43,9 @@ from tondo.app.backup.service.rewriting import erase_in_backups
 from tondo.app.cli import run
 from tondo.app.control.catalog import Put
 from tondo.app.control.resources import of_definition
-from tondo.app.erasure.job import erase, subject_of
-from tondo.app.erasure.places import checkpoint_of
-from tondo.app.erasure.survey import SubjectEvents
+from tondo.app.erasure.service.job import erase, subject_of
+from tondo.app.erasure.service.places import checkpoint_of
+from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.features.keys import key_bytes
@@ -243,7 +243,7 @@ def test_a_failure_anywhere_is_finished_by_the_next_try(
     platform: Platform, tondo: Tondo, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After each kind of place the process may end; the proof of the end is the same one."""
-    from tondo.app.erasure import places
+    from tondo.app.erasure.service import places
 
     for place in PLACES:
         with monkeypatch.context() as patch:

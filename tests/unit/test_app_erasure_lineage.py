@@ -10,8 +10,8 @@ import pytest
 
 from tests.erasure_teams import SCHEMA, resources, source, view
 from tondo.app.control.resources import Resource, Stored, make
-from tondo.app.erasure.inventory import Inventory
-from tondo.app.erasure.lineage import Lineage
+from tondo.app.erasure.service.inventory import Inventory
+from tondo.app.erasure.service.lineage import Lineage
 from tondo.features import Entity, FeatureService, RequestView, ref
 
 CARD, RIVAL = Entity("card", key="card"), Entity("rival", key="card")

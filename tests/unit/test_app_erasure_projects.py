@@ -30,7 +30,7 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.api import observations
 from tondo.app.api.observations import erasures
 from tondo.app.control.resources import make
-from tondo.app.erasure.job import erase, subject_of
+from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.features import Entity, FeatureService
@@ -155,7 +155,7 @@ def test_the_alerts_are_queued_for_the_receivers(
         raise OSError("interrupted")
 
     monkeypatch.setenv("TONDO_ALERTS_RECEIVERS_FILE", str(tmp_path / "receivers.yaml"))
-    monkeypatch.setattr("tondo.app.erasure.places.spool", fail)
+    monkeypatch.setattr("tondo.app.erasure.service.places.spool", fail)
     assert tondo(*ERASE, "--across-projects").code == 1
     assert len(AlertBook(shared.home.alerts).due(shared.clock.now())) == 2
 

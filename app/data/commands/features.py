@@ -195,10 +195,10 @@ def erase(
     Other entities with the same key are left alone. If the platform runs, predictions continue,
     and all other work waits.
     """
-    from tondo.app.api.erasing import erase as erase_everywhere
-    from tondo.app.erasure.audit import failures_recorded, record_attempt
-    from tondo.app.erasure.job import subject_of
-    from tondo.app.erasure.scope import scope_of
+    from tondo.app.erasure.service.audit import failures_recorded, record_attempt
+    from tondo.app.erasure.service.erasing import erase as erase_everywhere
+    from tondo.app.erasure.service.job import subject_of
+    from tondo.app.erasure.service.scope import scope_of
     from tondo.app.platform.changes import DRY_RUN
 
     include, exclude = include or [], exclude or []

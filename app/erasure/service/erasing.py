@@ -7,10 +7,10 @@ from typing import Any
 
 from tondo.app.api.starting import serve_all
 from tondo.app.backup.service.rewriting import erase_in_backups, has_leftovers
-from tondo.app.erasure import job
-from tondo.app.erasure.audit import failures_recorded, record_attempt
-from tondo.app.erasure.proof import write_proof
-from tondo.app.erasure.scope import Scope, scope_of
+from tondo.app.erasure.service import job
+from tondo.app.erasure.service.audit import failures_recorded, record_attempt
+from tondo.app.erasure.service.proof import write_proof
+from tondo.app.erasure.service.scope import Scope, scope_of
 from tondo.app.lifecycle import up as lifecycle
 from tondo.app.platform.changes import FAILED
 from tondo.app.platform.compose import Platform

@@ -19,7 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.app.erasure.matching import KeyMatcher, Match
+from tondo.app.erasure.policy.matching import KeyMatcher, Match
 
 SHORTEST = 12
 """The minimum length in bytes; a shorter text is likely to occur by chance."""

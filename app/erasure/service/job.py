@@ -13,18 +13,18 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.data.service.ingest import typed_value
-from tondo.app.erasure import places
-from tondo.app.erasure.audit import failures_recorded
-from tondo.app.erasure.former_homes import former_homes
-from tondo.app.erasure.notices import notify_projects
-from tondo.app.erasure.packages import packages_with_key
-from tondo.app.erasure.places import Place
-from tondo.app.erasure.proof import key_hash, proof_of, write_proof
-from tondo.app.erasure.scope import Scope, scope_of
-from tondo.app.erasure.search import SHORTEST, Needles, search
-from tondo.app.erasure.sent_projects import sent_files_with_key
-from tondo.app.erasure.spared import spared_paths
-from tondo.app.erasure.survey import Survey, longer_keys, rows_outside, surveyed
+from tondo.app.erasure.service import places
+from tondo.app.erasure.service.audit import failures_recorded
+from tondo.app.erasure.service.former_homes import former_homes
+from tondo.app.erasure.service.notices import notify_projects
+from tondo.app.erasure.service.packages import packages_with_key
+from tondo.app.erasure.service.places import Place
+from tondo.app.erasure.service.proof import key_hash, proof_of, write_proof
+from tondo.app.erasure.service.scope import Scope, scope_of
+from tondo.app.erasure.service.search import SHORTEST, Needles, search
+from tondo.app.erasure.service.sent_projects import sent_files_with_key
+from tondo.app.erasure.service.spared import spared_paths
+from tondo.app.erasure.service.survey import Survey, longer_keys, rows_outside, surveyed
 from tondo.app.errors import BadInput
 from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.changes import FAILED

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from itertools import chain
 
-from tondo.app.erasure.lineage import Lineage
+from tondo.app.erasure.service.lineage import Lineage
 from tondo.features.aggregations import Aggregation
 from tondo.features.definitions import FeatureView, RequestView, Source, ViewRole
 from tondo.features.language.derivation import read_features

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
-from tondo.app.erasure.scope import Scope
+from tondo.app.erasure.service.scope import Scope
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.model_files import sent_for
 from tondo.features.reading.files import DataFile, data_file, file_digest

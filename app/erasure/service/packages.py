@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pyarrow.compute as pc
 
 from tondo.app.data.service.served_log import package_behind
-from tondo.app.erasure import feature_values
-from tondo.app.erasure.scope import Scope
+from tondo.app.erasure.service import feature_values
+from tondo.app.erasure.service.scope import Scope
 from tondo.app.errors import DamagedData
 from tondo.training.package import Package
 

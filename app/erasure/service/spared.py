@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from tondo.app.erasure.scope import Scope, online_views
+from tondo.app.erasure.service.scope import Scope, online_views
 from tondo.app.platform.home import Home
 from tondo.features.online.store import file_label
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX

@@ -13,12 +13,12 @@ from typing import Any
 
 from tondo.app.data.service.prediction_table import family_table
 from tondo.app.data.service.served_log import plans_behind
-from tondo.app.erasure import feature_values
-from tondo.app.erasure.audit import record_attempt
-from tondo.app.erasure.copies import Copies, Copy
-from tondo.app.erasure.feature_values import KeyValues
-from tondo.app.erasure.inventory import Inventory, read_inventory
-from tondo.app.erasure.lineage import Answers, Lineage, Verdict
+from tondo.app.erasure.service import feature_values
+from tondo.app.erasure.service.audit import record_attempt
+from tondo.app.erasure.service.copies import Copies, Copy
+from tondo.app.erasure.service.feature_values import KeyValues
+from tondo.app.erasure.service.inventory import Inventory, read_inventory
+from tondo.app.erasure.service.lineage import Answers, Lineage, Verdict
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.platform.change_record import mark_recorded
 from tondo.app.platform.changes import REFUSED

@@ -12,7 +12,7 @@ from uuid import UUID
 
 import pyarrow as pa
 
-from tondo.app.erasure.matching import KeyMatcher, Match
+from tondo.app.erasure.policy.matching import KeyMatcher, Match
 from tondo.features.stream.message_letters import MESSAGE, RAW, raw_bytes
 from tondo.features.subject import Subject
 

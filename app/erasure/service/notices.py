@@ -6,7 +6,7 @@ import zlib
 
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.book import AlertBook
-from tondo.app.erasure.scope import Scope
+from tondo.app.erasure.service.scope import Scope
 from tondo.app.platform.client import control, whoami
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from itertools import chain, product
 
 from tondo.app.data.service.origins import Origin
-from tondo.app.erasure.inventory import BatchTable, Columns, EntityId, Inventory, Owned, Use
+from tondo.app.erasure.service.inventory import BatchTable, Columns, EntityId, Inventory, Owned, Use
 from tondo.features.definitions import Entity, FeatureView, Source
 from tondo.features.dtypes import DType
 from tondo.features.sources import DEAD_LETTERS

@@ -5,7 +5,7 @@ from __future__ import annotations
 import glob
 import shlex
 
-from tondo.app.erasure.proof import key_hash, proof_of
+from tondo.app.erasure.service.proof import key_hash, proof_of
 from tondo.app.platform.home import Home
 from tondo.features.subject import Subject
 

@@ -20,13 +20,13 @@ import pyarrow.compute as pc
 
 from tondo.app.backup.service.standby import Standby, is_kept
 from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.erasure import feature_values
-from tondo.app.erasure.copies import SERVED
-from tondo.app.erasure.keyless_rows import keyless_rows
-from tondo.app.erasure.lineage import Verdict
-from tondo.app.erasure.raw_messages import in_stored_messages
-from tondo.app.erasure.scope import Scope, online_views
-from tondo.app.erasure.survey import SubjectEvents, Survey
+from tondo.app.erasure.service import feature_values
+from tondo.app.erasure.service.copies import SERVED
+from tondo.app.erasure.service.keyless_rows import keyless_rows
+from tondo.app.erasure.service.lineage import Verdict
+from tondo.app.erasure.service.raw_messages import in_stored_messages
+from tondo.app.erasure.service.scope import Scope, online_views
+from tondo.app.erasure.service.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
 from tondo.app.streams.service.processors import checkpoint_folder
 from tondo.features.offline.ingest import REPLACED

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.data.service.origins import Origin
-from tondo.app.erasure.survey import Survey, fullest
+from tondo.app.erasure.service.survey import Survey, fullest
 from tondo.features.offline.training_set import schema_of
 from tondo.features.subject import is_among, is_compound
 

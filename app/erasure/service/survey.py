@@ -16,10 +16,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.erasure.feature_values import in_cells
-from tondo.app.erasure.inventory import Columns
-from tondo.app.erasure.raw_messages import is_in_logged_message
-from tondo.app.erasure.scope import Scope
+from tondo.app.erasure.service.feature_values import in_cells
+from tondo.app.erasure.service.inventory import Columns
+from tondo.app.erasure.service.raw_messages import is_in_logged_message
+from tondo.app.erasure.service.scope import Scope
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform
 from tondo.features.algebra.view import event_ids
