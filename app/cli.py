@@ -17,6 +17,7 @@ from tondo import __version__
 from tondo.app.alerts import commands as alerts
 from tondo.app.audit.commands import audit, watch
 from tondo.app.backup import commands as backup
+from tondo.app.capacity.commands import plan
 from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
@@ -32,7 +33,6 @@ from tondo.app.starter.commands import init
 from tondo.app.surface import (
     agents,
     bench,
-    capacity,
     console,
     demo,
     kubernetes,
@@ -112,7 +112,7 @@ for command in (
     top.top,
     logs.logs,
     bench.bench,
-    capacity.capacity,
+    plan.capacity,
     kubernetes.kubernetes,
     signing_in.login,
     signing_in.logout,

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from tests.conftest import Tondo
-from tondo.app.capacity.measured import load_measurements
-from tondo.app.capacity.nodes import copies, spares, up
-from tondo.app.capacity.plan import Plan, make_plan
-from tondo.app.capacity.prices import load_prices
-from tondo.app.capacity.workload import Workload
+from tondo.app.capacity.service.measured import load_measurements
+from tondo.app.capacity.service.nodes import copies, spares, up
+from tondo.app.capacity.service.plan import Plan, make_plan
+from tondo.app.capacity.service.prices import load_prices
+from tondo.app.capacity.service.workload import Workload
 from tondo.app.errors import BadInput
 from tondo.app.platform.settings import load_settings
 

@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 
 from tests.unit.test_app_capacity import LOAD
-from tondo.app.capacity.caches import Popularity
-from tondo.app.capacity.measured import load_measurements
-from tondo.app.capacity.serving import REPLICA_CACHE_S, SHARED_CACHE_S, plan_reads
+from tondo.app.capacity.service.caches import Popularity
+from tondo.app.capacity.service.measured import load_measurements
+from tondo.app.capacity.service.serving import REPLICA_CACHE_S, SHARED_CACHE_S, plan_reads
 
 ENTITIES, RATE, WARM_S, LASTS_S = 3_000, 250.0, 60.0, 600.0
 

@@ -6,11 +6,11 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tondo.app.capacity.caches import Popularity
-from tondo.app.capacity.measured import Measurements
-from tondo.app.capacity.prices import Kind, NodeType, Prices
-from tondo.app.capacity.serving import SHARED_CACHE_S, Replicas
-from tondo.app.capacity.workload import Workload
+from tondo.app.capacity.service.caches import Popularity
+from tondo.app.capacity.service.measured import Measurements
+from tondo.app.capacity.service.prices import Kind, NodeType, Prices
+from tondo.app.capacity.service.serving import SHARED_CACHE_S, Replicas
+from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import SHARE
 
 GB, DAY_S = 1e9, 86_400

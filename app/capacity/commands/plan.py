@@ -12,8 +12,8 @@ from tondo.app.errors import usage
 from tondo.app.surface.output import Output, OutputOption, show_one
 
 if TYPE_CHECKING:
-    from tondo.app.capacity.plan import Plan
-    from tondo.app.capacity.workload import Workload
+    from tondo.app.capacity.service.plan import Plan
+    from tondo.app.capacity.service.workload import Workload
 
 
 def capacity(
@@ -63,13 +63,13 @@ def capacity(
     output: OutputOption = Output.table,
 ) -> None:
     """Plan nodes, stores and costs for a load, and show what breaks first."""
-    from tondo.app.capacity.measured import load_measurements
-    from tondo.app.capacity.plan import make_plan
-    from tondo.app.capacity.prices import load_prices
-    from tondo.app.capacity.serving import FEATURES, VIEWS
-    from tondo.app.capacity.workload import Workload
+    from tondo.app.capacity.commands.text import lines
+    from tondo.app.capacity.service.measured import load_measurements
+    from tondo.app.capacity.service.plan import make_plan
+    from tondo.app.capacity.service.prices import load_prices
+    from tondo.app.capacity.service.serving import FEATURES, VIEWS
+    from tondo.app.capacity.service.workload import Workload
     from tondo.app.platform.settings import load_settings
-    from tondo.app.surface.capacity_text import lines
     from tondo.app.times import read_duration
 
     settings = load_settings()

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tondo.app.capacity.nodes import Nodes
-from tondo.app.capacity.plan import Plan
-from tondo.app.capacity.prices import NodeType, Prices
-from tondo.app.capacity.workload import Workload
+from tondo.app.capacity.service.nodes import Nodes
+from tondo.app.capacity.service.plan import Plan
+from tondo.app.capacity.service.prices import NodeType, Prices
+from tondo.app.capacity.service.workload import Workload
 from tondo.app.surface.output import aligned, counted
 
 _UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB", "EB")

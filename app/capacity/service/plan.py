@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from math import floor, log10
 
-from tondo.app.capacity.caches import Popularity
-from tondo.app.capacity.measured import Figure, Measurements
-from tondo.app.capacity.nodes import (
+from tondo.app.capacity.service.caches import Popularity
+from tondo.app.capacity.service.measured import Figure, Measurements
+from tondo.app.capacity.service.nodes import (
     DAY_S,
     GB,
     Nodes,
@@ -17,9 +17,9 @@ from tondo.app.capacity.nodes import (
     serving_nodes,
     store_nodes,
 )
-from tondo.app.capacity.prices import Prices
-from tondo.app.capacity.serving import Replicas, plan_replicas
-from tondo.app.capacity.workload import Workload
+from tondo.app.capacity.service.prices import Prices
+from tondo.app.capacity.service.serving import Replicas, plan_replicas
+from tondo.app.capacity.service.workload import Workload
 from tondo.app.platform.settings import ServingSettings, Settings
 
 _RAY_NODES = 2_000

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from tondo.app.capacity.caches import Popularity
-from tondo.app.capacity.measured import Measurements
-from tondo.app.capacity.workload import Workload
+from tondo.app.capacity.service.caches import Popularity
+from tondo.app.capacity.service.measured import Measurements
+from tondo.app.capacity.service.workload import Workload
 from tondo.serving.capacity.autoscaling import SHARE
 
 FEATURES, VIEWS = 28, 5
