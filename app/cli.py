@@ -18,6 +18,7 @@ from tondo.app.alerts import commands as alerts
 from tondo.app.audit.commands import audit, watch
 from tondo.app.backup import commands as backup
 from tondo.app.capacity.commands import plan
+from tondo.app.cluster.commands import kubernetes, lifecycle
 from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.errors import SettingsError, Usage
@@ -35,8 +36,6 @@ from tondo.app.surface import (
     bench,
     console,
     demo,
-    kubernetes,
-    lifecycle,
     logs,
     metrics,
     signing_in,

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import psutil
 
 from tondo.app.bench.report import Json
-from tondo.app.lifecycle.processes import processes_of
+from tondo.app.cluster.service.processes import processes_of
 from tondo.app.platform.cluster import Cluster
 
 Group = Sequence[psutil.Process]

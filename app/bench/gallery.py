@@ -20,12 +20,12 @@ import numpy as np
 from tondo.app.bench.deployed import switching
 from tondo.app.bench.processes import finished
 from tondo.app.bench.report import Json, checked_size, measured, report
+from tondo.app.cluster.service.loop.plane import ControlPlane
+from tondo.app.cluster.service.loop.world import MemoryWorld
 from tondo.app.control.catalog import Catalog, Put
-from tondo.app.control.plane import ControlPlane
 from tondo.app.control.progress import Verdict
 from tondo.app.control.resources import make
 from tondo.app.control.service import ControlService
-from tondo.app.control.world import MemoryWorld
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.features.clock import SystemClock

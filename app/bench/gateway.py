@@ -23,7 +23,7 @@ from tondo.app.bench.cpu import Group, cpu_s, replicas_of
 from tondo.app.bench.load import MOST, OpenLoop, Target, build_client, closed_loop, open_loop
 from tondo.app.bench.processes import HOST, family_of, running
 from tondo.app.bench.report import Json, checked_size, report
-from tondo.app.lifecycle.ports import free_port
+from tondo.app.cluster.service.ports import free_port
 from tondo.app.platform.compose import Platform
 from tondo.genai_gateway.on_ray import APP
 

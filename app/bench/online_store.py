@@ -27,7 +27,7 @@ from tondo.app.bench.report import Json, checked_size, report
 from tondo.app.bench.synthetic_features import fifty_plan, fill, flights_plan, request_rows
 from tondo.app.bench.synthetic_payments import SEED
 from tondo.app.bench.synthetic_replicas import replica
-from tondo.app.lifecycle.ports import free_port
+from tondo.app.cluster.service.ports import free_port
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import Home
 from tondo.features.clock import SystemClock

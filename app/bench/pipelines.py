@@ -24,7 +24,7 @@ from tondo.app.bench.load import MOST, Target, build_client, closed_loops
 from tondo.app.bench.processes import HOST, running
 from tondo.app.bench.report import Json, checked_size, report
 from tondo.app.bench.synthetic_replicas import replica
-from tondo.app.lifecycle.ports import free_port
+from tondo.app.cluster.service.ports import free_port
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import Home
 from tondo.features import FeatureService, Library, RequestView, col, resolve

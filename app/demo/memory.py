@@ -10,7 +10,7 @@ from pathlib import Path
 
 import psutil
 
-from tondo.app.lifecycle.processes import processes_of
+from tondo.app.cluster.service.processes import processes_of
 from tondo.app.platform.cluster import read_cluster
 
 

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from tondo.app.control.plane import stream_actor
+from tondo.app.cluster.service.loop.plane import stream_actor
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import (
     FAMILY,

@@ -5,13 +5,13 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass
 
-from tondo.app.api.starting import up
+from tondo.app.cluster.service.down import down
+from tondo.app.cluster.service.processes import processes_of
+from tondo.app.cluster.service.starting import up
 from tondo.app.demo.memory import bytes_of
 from tondo.app.demo.online import first_answer
 from tondo.app.demo.report import Result, gigabytes
 from tondo.app.demo.stage import Period, Stage
-from tondo.app.lifecycle.down import down
-from tondo.app.lifecycle.processes import processes_of
 
 _GOAL_S = 60.0
 

@@ -10,12 +10,12 @@ from threading import Thread
 from typing import Any, TypeVar
 
 from tondo.app.alerts.service.service_health import running_services
+from tondo.app.cluster.service.processes import memory_of, processes_of
 from tondo.app.control.resources import Stored
 from tondo.app.deployments.policy.checks import deployed_models, services_of
 from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.errors import DamagedData
 from tondo.app.lifecycle.next_step import views_to_materialize
-from tondo.app.lifecycle.processes import memory_of, processes_of
 from tondo.app.platform.cluster import NAMESPACE, Cluster, connect, read_cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.other_nodes import without_home
@@ -132,7 +132,7 @@ def _look(platform: Platform, cluster: Cluster) -> Live | str:
 
 def _query(platform: Platform, cluster: Cluster) -> Live:
     from tondo.actors.control.loop import NAME
-    from tondo.app.control.plane import STREAM
+    from tondo.app.cluster.service.loop.plane import STREAM
     from tondo.app.platform.jobs import running_jobs
     from tondo.app.streams.service.workers import worker_health
     from tondo.serving.on_ray import app_name, own_replicas
@@ -252,7 +252,7 @@ def _services(platform: Platform, live: Live) -> Iterator[Row]:
 
 
 def _actors(platform: Platform, library: Library, live: Live) -> list[Row]:
-    from tondo.app.control.plane import stream_actors, wanted_actors
+    from tondo.app.cluster.service.loop.plane import stream_actors, wanted_actors
 
     streams = {name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)}
     rows, caches = [], platform.settings.online.cache_actors

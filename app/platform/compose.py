@@ -178,7 +178,7 @@ class Platform:
         settings, below = self.settings.online, store
         if settings.cache_actors:
             from tondo.actors.online.feature_cache import CachePool
-            from tondo.app.control.plane import cache_actors
+            from tondo.app.cluster.service.loop.plane import cache_actors
 
             names, deadline_s = cache_actors(settings.cache_actors), 2 * settings.deadline_s
             below = CachePool(names, store, self.clock, deadline_s=deadline_s)

@@ -52,7 +52,7 @@ class Store(Installation):
 
     def up(self) -> None:
         """Starts Ray and the platform's services."""
-        from tondo.app.api.starting import up
+        from tondo.app.cluster.service.starting import up
 
         with progress("up") as advance:
             up(self._platform, None, advance)
@@ -60,14 +60,14 @@ class Store(Installation):
 
     def restart(self) -> None:
         """Replaces the platform's processes, while predictions continue."""
-        from tondo.app.api.starting import restart
+        from tondo.app.cluster.service.starting import restart
 
         with progress("restart") as advance:
             restart(self._platform, advance)
 
     def down(self) -> None:
         """Stops what ``up`` started."""
-        from tondo.app.lifecycle.down import down
+        from tondo.app.cluster.service.down import down
 
         with progress("down") as advance:
             down(self._platform, advance)

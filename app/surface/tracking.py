@@ -13,7 +13,7 @@ app = typer.Typer(help="MLflow's server, for scripts that use its client.", no_a
 @app.command()
 def start() -> None:
     """Start the server, now and with every `tondo up`. The platform must be running."""
-    from tondo.app.api.services import start_service
+    from tondo.app.cluster.service.optional_services import start_service
     from tondo.app.platform.services import MLFLOW
 
     cluster = start_service(platform(), MLFLOW)
@@ -26,7 +26,7 @@ def start() -> None:
 @app.command()
 def stop() -> None:
     """Stop the server. Runs and models remain."""
-    from tondo.app.api.services import stop_service
+    from tondo.app.cluster.service.optional_services import stop_service
     from tondo.app.platform.services import MLFLOW
 
     stop_service(platform(), MLFLOW)

@@ -100,7 +100,7 @@ ONLY_HERE_MAY = {
     "app/api/": {"anyio", "fastapi", "starlette"},
     "app/api/recent_metrics": {"prometheus_client"},
     "app/control/cron": {"cronsim"},
-    "app/kubernetes/export": {"jinja2"},
+    "app/cluster/service/kubernetes/export": {"jinja2"},
     "app/operations/tool_server": {"anyio", "mcp"},
     "app/platform/postgres": {"psycopg"},
     "app/platform/postgres_link": {"psycopg"},

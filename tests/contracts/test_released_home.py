@@ -17,8 +17,8 @@ import pytest
 
 from tests.gateway_world import ask
 from tests.released_home import RELEASED, unpacked
+from tondo.app.cluster.service.replica import make_replica
 from tondo.app.gateway.home import LlmHome
-from tondo.app.lifecycle.replica import make_replica
 from tondo.app.llm.service.assembly import make_gateway
 from tondo.app.llm.service.ledger import read_balances
 from tondo.app.platform.compose import Platform, open_platform

@@ -18,7 +18,7 @@ from tests.servers.pgbouncer import Pooler
 from tests.servers.postgres import PostgresServer
 from tests.servers.storage import StorageServer
 from tests.unit.conftest import Exporter
-from tondo.app.lifecycle.replica import make_replica
+from tondo.app.cluster.service.replica import make_replica
 from tondo.app.platform.compose import open_platform
 from tondo.features.durations import HOUR
 from tondo.features.storage import open_storage

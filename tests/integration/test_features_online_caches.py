@@ -21,12 +21,12 @@ from tests.servers.redis import RedisServer, redis_server
 from tests.unit.conftest import Exporter
 from tests.unit.test_app_online_jobs import LIBRARY, NOON, VIEW, nothing, plan
 from tondo.actors.online.feature_cache import CachePool, start_feature_cache
-from tondo.app.control.plane import cache_actors
+from tondo.app.cluster.service.loop.on_ray import build_cache
+from tondo.app.cluster.service.loop.plane import cache_actors
+from tondo.app.cluster.service.replica import make_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.lifecycle.doctor import examine
-from tondo.app.lifecycle.plane_on_ray import build_cache
-from tondo.app.lifecycle.replica import make_replica
 from tondo.app.platform.compose import Platform
 from tondo.features.clock import SystemClock
 from tondo.features.durations import SECOND

@@ -133,7 +133,7 @@ async def control_api() -> AsyncIterator[Any]:
 @asynccontextmanager
 async def prediction_service() -> AsyncIterator[Any]:
     """Runs a replica with the models that the home says it should serve."""
-    from tondo.app.lifecycle.replica import make_replica
+    from tondo.app.cluster.service.replica import make_replica
 
     with closing(make_replica(open_platform(), Mock())) as replica:
         replica.start()
@@ -159,9 +159,9 @@ async def gateway() -> AsyncIterator[Any]:
 
 def reconcile() -> None:
     """Runs the control loop against an in-memory cluster, which saves what replicas serve."""
-    from tondo.app.control.plane import ControlPlane
+    from tondo.app.cluster.service.loop.plane import ControlPlane
+    from tondo.app.cluster.service.loop.world import MemoryWorld
     from tondo.app.control.progress import Verdict
-    from tondo.app.control.world import MemoryWorld
 
     platform = open_platform()
     plane = ControlPlane(

@@ -21,7 +21,7 @@ from tests.installation import wait_until
 from tondo.app.api.application import GROUPS, build_app
 from tondo.app.api.console.rendering import HOME
 from tondo.app.audit.service.log import changes, verify
-from tondo.app.lifecycle.replica import make_replica
+from tondo.app.cluster.service.replica import make_replica
 from tondo.app.platform import refusal_limits
 from tondo.app.platform.change_record import record_refusals, settle
 from tondo.app.platform.compose import Platform, open_platform

@@ -39,7 +39,7 @@ def test_an_interrupted_command_says_so(tondo: Tondo, monkeypatch: pytest.Monkey
     def interrupted(*_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("tondo.app.lifecycle.down.down", interrupted)
+    monkeypatch.setattr("tondo.app.cluster.service.down.down", interrupted)
     ran = tondo("down")
     assert (ran.code, ran.out, ran.err) == (130, "", "Error: interrupted\n")
 

@@ -351,7 +351,7 @@ def test_processes_that_answer_forget_the_entity(
         told.append("the others stopped")
         work(lambda: told.append(f"{len([*spool.glob('*/*')])} records waited"))
 
-    monkeypatch.setattr("tondo.app.lifecycle.up.restart", restart)
+    monkeypatch.setattr("tondo.app.cluster.service.up.restart", restart)
     ran = tondo(*ERASE)
     assert (ran.code, ran.data["complete"], ran.data["rows"] > 0) == (0, True, True), ran.err
     assert told == ["the others stopped", "0 records waited"]

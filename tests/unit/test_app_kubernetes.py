@@ -16,8 +16,8 @@ import yaml
 
 from tests.conftest import ROOT, Tondo
 from tests.servers.process import missing
+from tondo.app.cluster.service.kubernetes.export import Written, export
 from tondo.app.errors import SettingsError
-from tondo.app.kubernetes.export import Written, export
 from tondo.app.platform import node_environment
 from tondo.app.platform.settings import load_settings
 from tondo.serving.environment import serve_environment

@@ -26,14 +26,14 @@ from tests.installation import ROOT, wait_until
 from tests.ports import free_port
 from tondo.app.access.keys import ensure_operator_key, write_private
 from tondo.app.access.provider_secrets import bring_back
+from tondo.app.cluster.service.down import down
+from tondo.app.cluster.service.head import head_environment
+from tondo.app.cluster.service.ports import check_ports, holder, is_free, needed_ports
+from tondo.app.cluster.service.processes import end, lives, processes_of
+from tondo.app.cluster.service.up import up
 from tondo.app.errors import Conflict, DamagedData, Unavailable
 from tondo.app.lifecycle.doctor import Finding, examine
-from tondo.app.lifecycle.down import down
-from tondo.app.lifecycle.head import head_environment
-from tondo.app.lifecycle.ports import check_ports, holder, is_free, needed_ports
-from tondo.app.lifecycle.processes import end, lives, processes_of
 from tondo.app.lifecycle.status import Live, _actors, _serving, status
-from tondo.app.lifecycle.up import up
 from tondo.app.platform.cluster import (
     Cluster,
     read_cluster,
@@ -210,7 +210,7 @@ def test_down_does_not_wait_for_a_head_that_dies(
         child.wait()
         threading.Event().wait()
 
-    monkeypatch.setattr("tondo.app.lifecycle.down.connect", connect)
+    monkeypatch.setattr("tondo.app.cluster.service.down.connect", connect)
     assert down(platform, quiet).splitlines() == [
         "nothing to do: it had already stopped",
         "warning: the last requests may be missing from the prediction log",
@@ -245,9 +245,9 @@ def never_up(platform: Platform, monkeypatch: pytest.MonkeyPatch) -> Callable[[s
 
     def program(code: str = "") -> None:
         command = [sys.executable, "-c", HEAD.format(code)]
-        monkeypatch.setattr("tondo.app.lifecycle.head.head_command", lambda _: command)
+        monkeypatch.setattr("tondo.app.cluster.service.head.head_command", lambda _: command)
 
-    monkeypatch.setattr("tondo.app.lifecycle.up.ensure_token", lambda: None)
+    monkeypatch.setattr("tondo.app.cluster.service.up.ensure_token", lambda: None)
     return program
 
 
@@ -265,7 +265,7 @@ def test_up_that_takes_too_long_leaves_nothing(
 ) -> None:
     """The head that it began is ended, and ``down`` is right that nothing is up."""
     never_up("")
-    monkeypatch.setattr("tondo.app.lifecycle.head._START_SECONDS", 1.0)
+    monkeypatch.setattr("tondo.app.cluster.service.head._START_SECONDS", 1.0)
     with pytest.raises(Unavailable, match="did not start within 1 s"):
         up(platform, None, quiet)
     assert heads(platform) == []
@@ -406,7 +406,7 @@ def test_the_first_up_makes_a_token_without_a_word(tmp_path: Path) -> None:
     """Ray's log is silent in commands, unless Tondo's own is at DEBUG."""
     code = """
 import logging, sys
-from tondo.app.lifecycle.head import ensure_token
+from tondo.app.cluster.service.head import ensure_token
 from tondo.app.platform import entry_point
 entry_point.is_command = True
 logging.getLogger("tondo").setLevel(int(sys.argv[1]))

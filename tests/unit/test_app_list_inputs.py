@@ -12,9 +12,9 @@ import pytest
 
 from tests.learnable_flights import START
 from tests.unit.conftest import create_table, times
+from tondo.app.cluster.service.replica import Loader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput
-from tondo.app.lifecycle.replica import Loader
 from tondo.app.monitoring.service.drift import check_drift
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings

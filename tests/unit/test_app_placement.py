@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.control.reconcile import Desired, Observed, StartActor, StopActor, reconcile
+from tondo.app.cluster.policy.reconcile import Desired, Observed, StartActor, StopActor, reconcile
+from tondo.app.cluster.service.up import check_nodes
 from tondo.app.errors import Conflict
-from tondo.app.lifecycle.up import check_nodes
 from tondo.app.platform.settings import load_settings
 from tondo.app.streams.policy.placement import crowded, emptiest
 

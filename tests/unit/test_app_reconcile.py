@@ -9,10 +9,7 @@ import pytest
 
 from tests.control_bench import FAMILY
 from tests.control_bench import ControlBench as Bench
-from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.plane import PREDICTIONS
-from tondo.app.control.progress import Candidate, Progress, Verdict, progress_of, status_of
-from tondo.app.control.reconcile import (
+from tondo.app.cluster.policy.reconcile import (
     Desired,
     Observed,
     Push,
@@ -21,6 +18,9 @@ from tondo.app.control.reconcile import (
     StopActor,
     reconcile,
 )
+from tondo.app.cluster.service.loop.plane import PREDICTIONS
+from tondo.app.control.catalog import Delete, Put
+from tondo.app.control.progress import Candidate, Progress, Verdict, progress_of, status_of
 from tondo.app.control.resources import Status, make
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Unavailable

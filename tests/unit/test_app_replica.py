@@ -11,7 +11,7 @@ import pytest
 from tests.online_commands import installation
 from tests.online_world import VIEW, Store, plan
 from tests.unit.conftest import Exporter
-from tondo.app.lifecycle.replica import Loader, make_replica
+from tondo.app.cluster.service.replica import Loader, make_replica
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.durations import MINUTE
 from tondo.features.library import Library

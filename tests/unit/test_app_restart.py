@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.unit.test_app_edges import up
-from tondo.app.lifecycle import up as lifecycle
+from tondo.app.cluster.service import up as lifecycle
 from tondo.app.platform.cluster import Cluster
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from tests.control_bench import FAMILY, ControlBench
 from tests.deadly import Deadly, Killed
-from tondo.app.control import plane
+from tondo.app.cluster.service.loop import plane
 from tondo.features.durations import HOUR
 from tondo.serving.arms.evidence import Tally
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from tondo.app.alerts.policy.findings import Unknown
 from tondo.app.alerts.policy.outages import Stopped, part_findings
 from tondo.app.alerts.service.service_health import ServiceCheck
-from tondo.app.api.services import _resume, resume_services
+from tondo.app.cluster.service.optional_services import _resume, resume_services
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import open_platform
 from tondo.app.platform.services import GATEWAY, MLFLOW, set_started, started_services

@@ -15,12 +15,12 @@ import pytest
 
 from tests.learnable_flights import START
 from tests.unit.conftest import Exporter, times
+from tondo.app.cluster.service.replica import make_replica
 from tondo.app.control.progress import Candidate, Verdict
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.validation import PackageValidator
-from tondo.app.lifecycle.replica import make_replica
 from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.models.service.compressing import compress
 from tondo.app.monitoring.service.served_check import check

@@ -9,7 +9,7 @@ import sys
 import psutil
 
 from tests.installation import ROOT, wait_until
-from tondo.app.lifecycle.processes import lives
+from tondo.app.cluster.service.processes import lives
 from tondo.features.child_process import end_with_parent
 
 PARENT = """

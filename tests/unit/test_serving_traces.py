@@ -12,7 +12,7 @@ import pytest
 
 from tests.servers.collector import Collector, otlp_collector, told
 from tests.unit.conftest import Bench, Exporter, json_lines
-from tondo.app.lifecycle.replica import make_replica
+from tondo.app.cluster.service.replica import make_replica
 from tondo.app.platform.compose import open_platform
 from tondo.features.errors import Unavailable
 from tondo.serving.models.cache import ModelCache

@@ -21,7 +21,7 @@ from tests.asgi_client import replies
 from tests.generated_models import ROWS, TYPES, UNUSUAL, Case, make_case
 from tests.online_world import Store
 from tests.unit.conftest import Exporter, Sink
-from tondo.app.lifecycle.replica import Loader
+from tondo.app.cluster.service.replica import Loader
 from tondo.app.runs.service.trainers import with_inputs_of
 from tondo.features import FeatureService, RequestView, col
 from tondo.features.clock import SystemClock

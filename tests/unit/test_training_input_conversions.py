@@ -17,7 +17,7 @@ from tests.generated_models import ELEMENT_TYPES, Case, weighted_sum
 from tests.online_world import Store
 from tests.unit.test_training_generated_models import imported, in_a_batch, over_http, table_of
 from tests.unit.test_training_import_cases import OWN, case_of, refusal, served
-from tondo.app.lifecycle.replica import Loader
+from tondo.app.cluster.service.replica import Loader
 from tondo.features import col
 from tondo.features.clock import SystemClock
 from tondo.features.errors import BadInput

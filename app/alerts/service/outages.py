@@ -12,7 +12,7 @@ from tondo.app.alerts.policy.findings import NOT_YET, Unknown
 from tondo.app.alerts.policy.outages import Stopped, streams_in
 from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
 from tondo.app.alerts.service.service_health import ServiceCheck
-from tondo.app.control.plane import stream_actors
+from tondo.app.cluster.service.loop.plane import stream_actors
 from tondo.app.data.service.published_tables import PublishedTables
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE

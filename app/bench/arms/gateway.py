@@ -11,7 +11,7 @@ from typing import Any
 
 from tondo.app.bench.arms.echo import echo
 from tondo.app.bench.processes import HOST
-from tondo.app.lifecycle.ports import free_port
+from tondo.app.cluster.service.ports import free_port
 from tondo.features.child_process import importing_tondo
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 import uvicorn
 
-from tondo.app.lifecycle.replica import make_replica
+from tondo.app.cluster.service.replica import make_replica
 from tondo.app.platform.compose import open_platform
 from tondo.serving.monitoring.metrics import NO_LABELS
 from tondo.serving.replica import settle

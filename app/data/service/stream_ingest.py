@@ -11,7 +11,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.app.control.plane import EVENTS, stream_actors
+from tondo.app.cluster.service.loop.plane import EVENTS, stream_actors
 from tondo.app.data.service.online import answered
 from tondo.app.errors import BadInput
 from tondo.app.platform.cluster import Cluster, connect

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Any
 
-from tondo.app.api.starting import serve_all
 from tondo.app.backup.service.rewriting import erase_in_backups, has_leftovers
+from tondo.app.cluster.service import up as lifecycle
+from tondo.app.cluster.service.starting import serve_all
 from tondo.app.erasure.service import job
 from tondo.app.erasure.service.audit import failures_recorded, record_attempt
 from tondo.app.erasure.service.proof import write_proof
 from tondo.app.erasure.service.scope import Scope, scope_of
-from tondo.app.lifecycle import up as lifecycle
 from tondo.app.platform.changes import FAILED
 from tondo.app.platform.compose import Platform
 from tondo.features.library import Library

@@ -51,7 +51,7 @@ def _write_config(home: LlmHome) -> bool:
 @app.command()
 def start() -> None:
     """Deploy the gateway, or apply a changed configuration. The platform must be running."""
-    from tondo.app.api.services import start_service
+    from tondo.app.cluster.service.optional_services import start_service
     from tondo.app.llm.service.assembly import load_config
     from tondo.app.llm.service.trials import PolicyTrial
     from tondo.app.platform.change_record import PLATFORM, failure_on_record
@@ -71,7 +71,7 @@ def start() -> None:
 @app.command()
 def stop() -> None:
     """Stop the gateway. Its ledger, keys, prompts and audit log remain."""
-    from tondo.app.api.services import stop_service
+    from tondo.app.cluster.service.optional_services import stop_service
     from tondo.app.platform.services import GATEWAY
 
     stop_service(platform(), GATEWAY)

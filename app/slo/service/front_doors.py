@@ -6,7 +6,7 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass
 
-from tondo.app.lifecycle.head import haproxy_binary
+from tondo.app.cluster.service.head import haproxy_binary
 from tondo.app.platform.compose import Platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import MINUTE

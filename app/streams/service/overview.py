@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from tondo.app.control.plane import stream_actors
+from tondo.app.cluster.service.loop.plane import stream_actors
 from tondo.app.platform.cluster import connect
 from tondo.app.platform.compose import Platform
 from tondo.app.times import written

@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from tondo.app.cluster.service.loop.plane import stream_actor
 from tondo.app.control.definitions import library_of
 from tondo.app.control.documents import resource_from
-from tondo.app.control.plane import stream_actor
 from tondo.app.control.view_versions import Defined
 from tondo.app.errors import Conflict, NotFound, Unavailable
 from tondo.app.platform.client import ActorControl

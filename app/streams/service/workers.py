@@ -12,7 +12,7 @@ from typing import Any
 
 import ray
 
-from tondo.app.control.plane import EVENTS, STREAM, stream_actor, stream_actors
+from tondo.app.cluster.service.loop.plane import EVENTS, STREAM, stream_actor, stream_actors
 from tondo.app.platform.cluster import NAMESPACE, actor_names
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import lacking_for_nodes

@@ -19,8 +19,8 @@ def kubernetes(
     image: Annotated[str, typer.Option(help="The name of the image, with its registry.")] = "tondo",
 ) -> None:
     """Write manifests for KubeRay and a Dockerfile from the settings."""
-    from tondo.app.kubernetes.export import export, head_redis
-    from tondo.app.kubernetes.pod_settings import WEBHOOK
+    from tondo.app.cluster.service.kubernetes.export import export, head_redis
+    from tondo.app.cluster.service.kubernetes.pod_settings import WEBHOOK
     from tondo.app.platform.settings import load_settings
 
     settings = load_settings(config)

@@ -15,9 +15,8 @@ from uuid import uuid4
 from tondo.app.access.keys import ensure_operator_key
 from tondo.app.audit.service.record_marks import mark_records
 from tondo.app.backup.service.standby import is_kept, take_over
-from tondo.app.errors import Conflict, TondoError, Unavailable
-from tondo.app.lifecycle.down import forget
-from tondo.app.lifecycle.head import (
+from tondo.app.cluster.service.down import forget
+from tondo.app.cluster.service.head import (
     await_head,
     client_environment,
     ensure_token,
@@ -25,7 +24,8 @@ from tondo.app.lifecycle.head import (
     is_starting,
     start_head,
 )
-from tondo.app.lifecycle.ports import check_ports
+from tondo.app.cluster.service.ports import check_ports
+from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.clients import missing_clients
 from tondo.app.platform.cluster import (
@@ -112,7 +112,7 @@ def restart(platform: Platform, report: Report, also: Start, work: Work | None =
         changes = ""
         if work is None:
             platform, cluster, changes = _with_new_settings(platform, cluster)
-        from tondo.app.lifecycle.plane_on_ray import deploy_serving, make_way
+        from tondo.app.cluster.service.loop.on_ray import deploy_serving, make_way
 
         with _on_record(platform, "restart", is_sensitive=work is not None):  # an erasure
             make_way(ray, platform)
@@ -236,7 +236,7 @@ def _bring_up(platform: Platform, cluster: Cluster, report: Report) -> None:
     Raises Unavailable if one of them does not start.
     """
     from tondo.actors.control.loop import start_control
-    from tondo.app.lifecycle.plane_on_ray import build_plane, deploy_serving, start_serve
+    from tondo.app.cluster.service.loop.on_ray import build_plane, deploy_serving, start_serve
 
     if cluster.owned:
         await_head(platform.home.ray_log, cluster)
@@ -286,7 +286,7 @@ def _convert(platform: Platform) -> None:
 def _is_complete(platform: Platform, cluster: Cluster) -> bool:
     """Whether the control actor and Serve are running, not only Ray."""
     from tondo.actors.control.loop import NAME
-    from tondo.app.lifecycle.plane_on_ray import serving_is_up
+    from tondo.app.cluster.service.loop.on_ray import serving_is_up
 
     if cluster.owned and is_starting(platform.home.ray_log, cluster):
         return False  # the `up` that started it was killed

@@ -35,8 +35,10 @@ from tondo.app.automation.service.schedules import Schedules
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewSchedules
 from tondo.app.backup.service.standby import Standby, at_home, is_kept
+from tondo.app.cluster.service.head import haproxy_binary
+from tondo.app.cluster.service.loop.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
+from tondo.app.cluster.service.replica import build_replica
 from tondo.app.control.catalog import Catalog
-from tondo.app.control.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
 from tondo.app.control.progress import Replica, Slot
 from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_due
@@ -46,8 +48,6 @@ from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
-from tondo.app.lifecycle.head import haproxy_binary
-from tondo.app.lifecycle.replica import build_replica
 from tondo.app.monitoring.service.regular_checks import RegularChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import keep_inputs

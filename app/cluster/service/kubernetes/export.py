@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import yaml
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from tondo.app.kubernetes.pod_settings import HOME, SECRETS, WEBHOOK, for_pods
+from tondo.app.cluster.service.kubernetes.pod_settings import HOME, SECRETS, WEBHOOK, for_pods
 from tondo.app.platform.clients import required_extras
 from tondo.app.platform.node_environment import LOCAL, node_environment
 from tondo.app.platform.settings import CONFIG_VARIABLE, CONFIGS, Settings

@@ -29,7 +29,7 @@ def up(
 
     Services that already run are left alone.
     """
-    from tondo.app.api.starting import up as bring_up
+    from tondo.app.cluster.service.starting import up as bring_up
 
     use_config(config)
     with progress("up") as advance:
@@ -43,7 +43,7 @@ def up(
         exported = " ".join(f"{name}={shlex.quote(value)}" for name, value in variables)
         note(f"for Ray's commands: export {exported}")
     if block:
-        from tondo.app.lifecycle.down import await_stop
+        from tondo.app.cluster.service.down import await_stop
 
         await_stop(platform())
         down()
@@ -60,7 +60,7 @@ def restart(
 
     Predictions continue meanwhile.
     """
-    from tondo.app.api.starting import restart as renew
+    from tondo.app.cluster.service.starting import restart as renew
 
     use_config(config)
     with progress("restart") as advance:
@@ -70,7 +70,7 @@ def restart(
 
 def down() -> None:
     """Stop everything that `tondo up` started."""
-    from tondo.app.lifecycle.down import down as take_down
+    from tondo.app.cluster.service.down import down as take_down
 
     with progress("down") as advance:
         stopped = take_down(platform(), advance)

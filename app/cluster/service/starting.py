@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tondo.app.api.services import replace_running_services, resume_services
-from tondo.app.lifecycle import up as lifecycle
+from tondo.app.cluster.service import up as lifecycle
+from tondo.app.cluster.service.optional_services import replace_running_services, resume_services
 from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform

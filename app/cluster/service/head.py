@@ -15,8 +15,8 @@ import psutil
 
 from tondo.app.access.keys import write_private
 from tondo.app.access.provider_secrets import put_aside
+from tondo.app.cluster.service.ports import free_port
 from tondo.app.errors import Unavailable
-from tondo.app.lifecycle.ports import free_port
 from tondo.app.platform.cluster import LOOPBACK_ONLY, Cluster, quiet_ray
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import CLUSTER_VARIABLE

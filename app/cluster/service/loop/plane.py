@@ -10,6 +10,20 @@ from dataclasses import KW_ONLY, asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from tondo.app.cluster.policy.reconcile import (
+    Action,
+    Desired,
+    MoveOwn,
+    Observed,
+    Push,
+    Remember,
+    Served,
+    StartActor,
+    StopActor,
+    Validate,
+    reconcile,
+)
+from tondo.app.cluster.service.loop.world import MemoryOwn, OwnReplicas, Validator, World
 from tondo.app.control.catalog import Catalog
 from tondo.app.control.chains import chain_policies
 from tondo.app.control.consequences import TableSize
@@ -24,24 +38,10 @@ from tondo.app.control.progress import (
     progress_of,
     status_of,
 )
-from tondo.app.control.reconcile import (
-    Action,
-    Desired,
-    MoveOwn,
-    Observed,
-    Push,
-    Remember,
-    Served,
-    StartActor,
-    StopActor,
-    Validate,
-    reconcile,
-)
 from tondo.app.control.resources import DEFINITIONS, Stored
 from tondo.app.control.runs import is_open
 from tondo.app.control.service import ControlService
 from tondo.app.control.specs import DeploymentSpec, ProjectSpec
-from tondo.app.control.world import MemoryOwn, OwnReplicas, Validator, World
 from tondo.app.deployments.policy.checks import policies_of, projects_in, served_models
 from tondo.app.deployments.policy.dedicated_replicas import Scales
 from tondo.app.deployments.policy.state_machine import Deployment

@@ -1,0 +1,1 @@
+"""Starts and stops the platform's processes, and runs the control loop."""

@@ -1,0 +1,1 @@
+"""The control loop, which connects the subjects and drives them on Ray."""
