@@ -21,6 +21,7 @@ from tondo.app.capacity.commands import plan
 from tondo.app.cluster.commands import kubernetes, lifecycle
 from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
+from tondo.app.diagnostics.commands import logs, metrics, slo, top
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
 from tondo.app.keys import commands as keys
@@ -31,18 +32,7 @@ from tondo.app.platform import entry_point
 from tondo.app.projects import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
-from tondo.app.surface import (
-    agents,
-    bench,
-    console,
-    demo,
-    logs,
-    metrics,
-    signing_in,
-    slo,
-    top,
-    tracking,
-)
+from tondo.app.surface import agents, bench, console, demo, signing_in, tracking
 from tondo.app.surface.output import note
 from tondo.app.surface.repeated_options import repeated_option_warnings
 from tondo.app.surface.session import new_session

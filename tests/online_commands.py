@@ -7,7 +7,7 @@ from typing import Any
 
 from tests.unit.test_app_online_jobs import EVENTS, HISTORY, NOON, ROW, SOURCE, VIEW, nothing, plan
 from tondo.app.data.service.online import get_online, materialize
-from tondo.app.lifecycle.doctor import examine
+from tondo.app.diagnostics.service.doctor import examine
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.features.offline.lake import source_table

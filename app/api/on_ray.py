@@ -20,7 +20,7 @@ from tondo.app.api.problems import PREFIX
 from tondo.app.api.readiness import await_route
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.backup.service.standby import at_home
-from tondo.app.lifecycle.status import API
+from tondo.app.diagnostics.service.status import API
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.home import Home
 from tondo.app.platform.other_nodes import beside

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.diagnostics.service.doctor import examine
+from tondo.app.diagnostics.service.logs import logs
+from tondo.app.diagnostics.service.next_step import next_command
+from tondo.app.diagnostics.service.project_status import findings, visible_rows
+from tondo.app.diagnostics.service.status import status as processes
 from tondo.app.errors import usage
-from tondo.app.lifecycle.doctor import examine
-from tondo.app.lifecycle.logs import logs
-from tondo.app.lifecycle.next_step import next_command
-from tondo.app.lifecycle.status import status as processes
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
-from tondo.app.operations.project_status import findings, visible_rows
 from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration
 

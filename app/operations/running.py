@@ -21,11 +21,11 @@ from tondo.app.data.service.online import old_data_in
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
+from tondo.app.diagnostics.service.next_step import example_of, predict_command
+from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.errors import usage
 from tondo.app.experiments.service.deciding import adapt, decide
 from tondo.app.experiments.service.report import report
-from tondo.app.lifecycle.next_step import example_of, predict_command
-from tondo.app.lifecycle.service_levels import service_levels
 from tondo.app.monitoring.service import acting
 from tondo.app.monitoring.service.live_quality import Period, live_quality
 from tondo.app.operations.data import Until, end_of

@@ -25,8 +25,8 @@ from tondo.app.cluster.service.loop.on_ray import build_cache
 from tondo.app.cluster.service.loop.plane import cache_actors
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.data.service.online import materialize
+from tondo.app.diagnostics.service.doctor import examine
 from tondo.app.erasure.service.job import erase, subject_of
-from tondo.app.lifecycle.doctor import examine
 from tondo.app.platform.compose import Platform
 from tondo.features.clock import SystemClock
 from tondo.features.durations import SECOND

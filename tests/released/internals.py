@@ -28,7 +28,7 @@ def run_command(arguments: Sequence[str]) -> int:
 
 def skip_port_checks() -> AbstractContextManager[Any]:
     """Keeps ``tondo doctor`` from probing the ports of this machine."""
-    return patch("tondo.app.lifecycle.doctor.is_free", return_value=True)
+    return patch("tondo.app.diagnostics.service.doctor.is_free", return_value=True)
 
 
 def command_tree() -> Any:

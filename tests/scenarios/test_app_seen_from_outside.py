@@ -23,7 +23,7 @@ from tests.installation import Installation, assert_eventually, wait_until
 from tests.scenarios.support import running
 from tests.shop import DEPLOYMENT, EVENTS_PATH, FAMILY, SERVICE, STREAM_WORKER, TODAY, Body, order
 from tests.traffic import Traffic
-from tondo.app.lifecycle.observing import known_metrics
+from tondo.app.diagnostics.service.dashboards import known_metrics
 
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)
 LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')

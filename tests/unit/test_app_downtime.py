@@ -22,12 +22,12 @@ from tondo.app.api.console.rendering import HOME
 from tondo.app.control.catalog import Put
 from tondo.app.control.progress import Candidate, Progress, status_of
 from tondo.app.control.resources import make
-from tondo.app.lifecycle.service_levels import service_levels
+from tondo.app.diagnostics.commands.top_page import plain
+from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.slo.policy.downtime import downtime_in
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period, percent
 from tondo.app.slo.service.ledger import LevelLedger
-from tondo.app.surface.top_page import plain
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.testing import ManualClock
 from tondo.serving.front_door.report import Report

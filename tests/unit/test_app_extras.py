@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from tests.conftest import ROOT
+from tondo.app.diagnostics.service.doctor import _extras
 from tondo.app.errors import DefinitionError
-from tondo.app.lifecycle.doctor import _extras
 from tondo.app.platform.compose import open_platform
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.extras import EXTRAS, install_hint

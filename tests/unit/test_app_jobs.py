@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from tests.loopback import answering
+from tondo.app.diagnostics.service.status import _actor_states
 from tondo.app.errors import Unavailable
-from tondo.app.lifecycle.status import _actor_states
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.job_outcomes import Outcome, outcome
 from tondo.app.platform.jobs import failure, follow, forget, open_jobs, stop, stop_chores, submit

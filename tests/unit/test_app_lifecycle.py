@@ -31,9 +31,9 @@ from tondo.app.cluster.service.head import head_environment
 from tondo.app.cluster.service.ports import check_ports, holder, is_free, needed_ports
 from tondo.app.cluster.service.processes import end, lives, processes_of
 from tondo.app.cluster.service.up import up
+from tondo.app.diagnostics.service.doctor import Finding, examine
+from tondo.app.diagnostics.service.status import Live, _actors, _serving, status
 from tondo.app.errors import Conflict, DamagedData, Unavailable
-from tondo.app.lifecycle.doctor import Finding, examine
-from tondo.app.lifecycle.status import Live, _actors, _serving, status
 from tondo.app.platform.cluster import (
     Cluster,
     read_cluster,

@@ -11,7 +11,7 @@ from tests.learnable_flights import flights_frame
 from tests.learnt import learnt
 from tests.unit.test_app_downtime import door
 from tests.unit.test_app_explaining import served
-from tondo.app.lifecycle.logs import earlier_run_warnings, lines_in
+from tondo.app.diagnostics.service.logs import earlier_run_warnings, lines_in
 from tondo.app.platform.compose import open_platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import HOUR, SECOND

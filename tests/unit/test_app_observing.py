@@ -15,7 +15,7 @@ import pytest
 import yaml
 
 from tests.conftest import ROOT
-from tondo.app.lifecycle.observing import known_metrics
+from tondo.app.diagnostics.service.dashboards import known_metrics
 
 ROOMS = ("actors", "app", "features", "genai_gateway", "serving")
 IN_CODE = re.compile(r'"(tondo_[a-z_]+_(?:total|ms|share|loaded|bytes))"')

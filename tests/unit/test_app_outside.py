@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.conftest import Tondo
-from tondo.app.lifecycle.next_step import next_command
+from tondo.app.diagnostics.service.next_step import next_command
 from tondo.app.monitoring.service.freshness import freshness_of
 from tondo.app.platform.compose import open_platform
 

@@ -25,12 +25,12 @@ from tondo.app.control.catalog import Delete, Put
 from tondo.app.control.kinds import KINDS
 from tondo.app.control.resources import make
 from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.diagnostics.service import logs
+from tondo.app.diagnostics.service.project_status import findings, visible_rows
+from tondo.app.diagnostics.service.status import Row
 from tondo.app.gateway.home import LlmHome
-from tondo.app.lifecycle import logs
-from tondo.app.lifecycle.status import Row
 from tondo.app.operations import data
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.project_status import findings, visible_rows
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import SUBJECTS
 from tondo.app.platform.change_record import put_on_record

@@ -124,6 +124,8 @@ def test_the_report_of_an_earlier_server_is_shown(
     for period in ("month", "hour"):
         for name in ("estimated", "downSeconds", "unobservedSeconds"):
             del row[period][name]
-    monkeypatch.setattr("tondo.app.surface.slo.here", lambda: SimpleNamespace(slo=lambda _: [row]))
+    monkeypatch.setattr(
+        "tondo.app.diagnostics.commands.slo.here", lambda: SimpleNamespace(slo=lambda _: [row])
+    )
     shown = tondo("slo")
     assert (shown.code, "fraud" in shown.out) == (0, True)

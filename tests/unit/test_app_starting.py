@@ -11,7 +11,7 @@ import pytest
 
 import tondo
 from tests.conftest import ROOT, Tondo
-from tondo.app.lifecycle.next_step import next_command
+from tondo.app.diagnostics.service.next_step import next_command
 from tondo.app.platform.compose import open_platform
 from tondo.app.starter.service.templates import STARTERS, make_project
 

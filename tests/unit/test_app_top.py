@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from tondo.app.lifecycle.service_levels import added_up
-from tondo.app.surface.recent_traffic import between
-from tondo.app.surface.top_page import drawn, plain
+from tondo.app.diagnostics.commands.recent_traffic import between
+from tondo.app.diagnostics.commands.top_page import drawn, plain
+from tondo.app.diagnostics.service.service_levels import added_up
 
 NAME = "flights.arrival_delay_of_the_whole_year"
 

@@ -16,8 +16,8 @@ from tondo.app.control.progress import Candidate, Progress, Slot, Verdict
 from tondo.app.control.resources import make
 from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.deployments.policy.state_machine import outage_of
-from tondo.app.lifecycle import service_levels
-from tondo.app.lifecycle.status import _deployment
+from tondo.app.diagnostics.service import service_levels
+from tondo.app.diagnostics.service.status import _deployment
 from tondo.app.operations.running import alerts
 from tondo.app.platform.compose import Platform
 from tondo.features.durations import HOUR, MINUTE

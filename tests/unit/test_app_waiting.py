@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from tondo.app.diagnostics.service.status import _leaving
 from tondo.app.errors import NotFound, Unavailable
-from tondo.app.lifecycle.status import _leaving
 from tondo.app.platform.compose import open_platform
 from tondo.app.resources.service.waiting import wait_until_deleted
 from tondo.serving.arms.split import CURRENT

@@ -18,9 +18,9 @@ from tondo.app.api.project_metrics import visible_lines
 from tondo.app.api.recent_metrics import Line, RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.control.documents import document_of
+from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.errors import NotFound
 from tondo.app.gateway.home import LlmHome
-from tondo.app.lifecycle.observing import known_metrics
 from tondo.app.operations import gateway
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data

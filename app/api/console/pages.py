@@ -27,9 +27,9 @@ from tondo.app.control.progress import progress_of
 from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.deployments.policy.serving_health import with_unhealthy
+from tondo.app.diagnostics.service.service_levels import ModelLevels, measured, unhealthy
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments.service.page import report_page
-from tondo.app.lifecycle.service_levels import ModelLevels, measured, unhealthy
 from tondo.app.models.service.versions import find_version, on_record
 from tondo.app.operations import features as feature_operations
 from tondo.app.operations import models as model_routes

@@ -6,8 +6,8 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from tondo.app.diagnostics.service.status import is_leaving
 from tondo.app.errors import NotFound, Unavailable
-from tondo.app.lifecycle.status import is_leaving
 
 Document = Mapping[str, Any]
 DELETED = "deleted"

@@ -9,9 +9,9 @@ from dataclasses import replace
 from tondo.app.access.hints import ASK_OPERATOR, hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.control.ownership import projects_by_subject
+from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, Finding
+from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, Row
 from tondo.app.errors import TondoError
-from tondo.app.lifecycle.doctor import BROKEN, NOTICE, OK, Finding
-from tondo.app.lifecycle.status import DOWN, JOBS, UP, Row
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.platform.compose import Platform

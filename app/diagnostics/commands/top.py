@@ -25,7 +25,7 @@ def top(
     """
     from rich.console import Console
 
-    from tondo.app.surface.top_page import drawn, plain
+    from tondo.app.diagnostics.commands.top_page import drawn, plain
 
     before = all_visible(here().home())
     time.sleep(_PAUSE_S)  # rates and latencies are those between two looks

@@ -18,7 +18,7 @@ from tondo.features.durations import SECOND
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
-    from tondo.app.lifecycle.log_owners import LogAccess
+    from tondo.app.diagnostics.service.log_owners import LogAccess
     from tondo.app.platform.compose import Platform
 
 Data = dict[str, Any]
@@ -34,7 +34,7 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Da
     With a ``request``, only what concerns the request with this id, its predictions included.
     """
     # Workers that look for lines on other nodes do not need this.
-    from tondo.app.lifecycle.log_owners import LogAccess
+    from tondo.app.diagnostics.service.log_owners import LogAccess
 
     cluster = platform.cluster()
     lines, silent = ([], []) if cluster is None else logged(cluster, request, since / SECOND)

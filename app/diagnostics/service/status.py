@@ -14,8 +14,8 @@ from tondo.app.cluster.service.processes import memory_of, processes_of
 from tondo.app.control.resources import Stored
 from tondo.app.deployments.policy.checks import deployed_models, services_of
 from tondo.app.deployments.policy.serving_health import why_unserved
+from tondo.app.diagnostics.service.next_step import views_to_materialize
 from tondo.app.errors import DamagedData
-from tondo.app.lifecycle.next_step import views_to_materialize
 from tondo.app.platform.cluster import NAMESPACE, Cluster, connect, read_cluster
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.other_nodes import without_home

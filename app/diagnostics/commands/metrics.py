@@ -23,7 +23,7 @@ def export(
     folder: Annotated[Path, typer.Argument(help="Where to write the files.")] = Path("monitoring"),
 ) -> None:
     """Write a Prometheus configuration, alerts and a Grafana dashboard."""
-    from tondo.app.lifecycle.observing import export as write
+    from tondo.app.diagnostics.service.dashboards import export as write
 
     for path in write(platform(), folder):
         say(str(path))

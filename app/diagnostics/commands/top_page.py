@@ -12,8 +12,8 @@ from rich.table import Table
 from rich.text import Text
 
 from tondo.app.deployments.policy.serving_health import with_unhealthy
+from tondo.app.diagnostics.commands.recent_traffic import between
 from tondo.app.surface.output import brief, counted
-from tondo.app.surface.recent_traffic import between
 
 Data = Mapping[str, Any]
 _WIDE = 1_000

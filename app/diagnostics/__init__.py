@@ -1,0 +1,1 @@
+"""Reports on the platform: status, doctor, logs, metrics, SLOs and the overview."""

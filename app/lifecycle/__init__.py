@@ -1,1 +1,0 @@
-"""Starting, stopping and inspecting the platform's long-running processes."""
