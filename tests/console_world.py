@@ -8,8 +8,8 @@ from dataclasses import replace
 import orjson
 import pyarrow as pa
 
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import make, of_definition
+from tondo.app.catalog.resources import make, of_definition
+from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.service.proof import write_proof
 from tondo.app.gateway.home import LlmHome

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from tondo.app.catalog.deployment_status import Candidate, Verdict
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Catalog, Put
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.loop.world import MemoryOwn, MemoryWorld
-from tondo.app.control.catalog import Catalog, Put
-from tondo.app.control.progress import Candidate, Verdict
-from tondo.app.control.resources import make
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings

@@ -12,9 +12,9 @@ import pyarrow.parquet as pq
 
 from tests.erasure_world import HOUR, KEY, NOON, taps, write_csv
 from tests.logged import bare, kept
+from tondo.app.catalog.resources import Resource, make, of_definition
+from tondo.app.catalog.store import Delete, Put
 from tondo.app.cli import run
-from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.resources import Resource, make, of_definition
 from tondo.app.data.service import statistics
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.platform.compose import Platform

@@ -12,9 +12,9 @@ from typing import Any
 import yaml
 
 from tondo.app.alerts.service.book import AlertBook
+from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.run_status import RUNNING, record, run_status
 from tondo.app.cli import run
-from tondo.app.control.documents import document_of
-from tondo.app.control.runs import RUNNING, record, run_status
 from tondo.app.llm.service.assembly import open_prompts
 from tondo.app.operations import data, gateway, people
 from tondo.app.operations.declaring import here

@@ -21,7 +21,7 @@ from tondo.app.api.problems import PREFIX, refused
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.routing import Routes
-from tondo.app.control.catalog import Catalog
+from tondo.app.catalog.store import Catalog
 from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.errors import TondoError
 from tondo.app.operations import (

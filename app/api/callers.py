@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
 from tondo.app.access.single_sign_on import SingleSignOn, report_unlisted_groups
-from tondo.app.control.specs import ProjectSpec
+from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.deployments.policy.checks import projects_in
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.submitters import AUTOMATIONS, TOKEN_PREFIX, Delegate, verify_token

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.control.resources import Stored
+from tondo.app.catalog.resources import Stored
 from tondo.app.platform.compose import Platform
 
 

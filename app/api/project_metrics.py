@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.api.recent_metrics import Line, RecentMetrics
-from tondo.app.control.ownership import projects_by_subject
+from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.platform.compose import Platform
 

@@ -18,7 +18,7 @@ from fastapi.responses import HTMLResponse
 
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.api.role_hints import explain
-from tondo.app.control.names import STORED
+from tondo.app.catalog.names import STORED
 from tondo.app.operations.declaring import (
     Operation,
     Page,

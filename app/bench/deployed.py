@@ -9,7 +9,7 @@ import orjson
 
 from tondo.app.bench.load import Target
 from tondo.app.bench.report import Json
-from tondo.app.control.specs import CHAMPION
+from tondo.app.catalog.specs import CHAMPION
 from tondo.app.demo.replay import first_requests, next_period
 from tondo.app.demo.stage import FAMILY, Stage
 from tondo.app.demo.traffic import Background, Body, open_model

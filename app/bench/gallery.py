@@ -20,11 +20,11 @@ import numpy as np
 from tondo.app.bench.deployed import switching
 from tondo.app.bench.processes import finished
 from tondo.app.bench.report import Json, checked_size, measured, report
+from tondo.app.catalog.deployment_status import Verdict
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Catalog, Put
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.loop.world import MemoryWorld
-from tondo.app.control.catalog import Catalog, Put
-from tondo.app.control.progress import Verdict
-from tondo.app.control.resources import make
 from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.platform.compose import Platform

@@ -38,9 +38,9 @@ from tondo.app.bench.processes import HOST, family_of, running
 from tondo.app.bench.replica_load import by_replicas, flood, two_tiers
 from tondo.app.bench.report import Json, checked_size, environment, in_new_process, report
 from tondo.app.bench.rows import by_format, repeated, with_entities, with_features
+from tondo.app.catalog.specs import CHAMPION
 from tondo.app.cluster.service.ports import free_port
 from tondo.app.cluster.service.replica import make_replica
-from tondo.app.control.specs import CHAMPION
 from tondo.app.demo.stage import FAMILY
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.platform.compose import Platform

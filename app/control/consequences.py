@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 
-from tondo.app.control.dependents import needs_of
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.dependents import needs_of
+from tondo.app.catalog.resources import Resource
 from tondo.app.control.source_changes import reinterpretations
 from tondo.app.control.topic_warnings import topic_warnings
 from tondo.features.definitions import Entity, FeatureView, Source

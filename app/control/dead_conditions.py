@@ -7,7 +7,7 @@ import operator
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
-from tondo.app.control.feature_text import written
+from tondo.app.catalog.feature_text import written
 from tondo.features.frozen import structure
 from tondo.features.language.expressions import Call, Expr, Lit
 

@@ -7,18 +7,18 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.chains import check_chains
+from tondo.app.catalog.chains import check_chains
+from tondo.app.catalog.default_slo import with_default_slo
+from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.dependents import dependents_of, needs_of
+from tondo.app.catalog.namespaces import STREAM, TABLE, names_of
+from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.store import Delete, Put
+from tondo.app.catalog.visibility import Visibility, list_dependents
 from tondo.app.control.consequences import Consequences, TableSize
-from tondo.app.control.default_slo import with_default_slo
-from tondo.app.control.definitions import library_of
-from tondo.app.control.dependents import dependents_of, needs_of
 from tondo.app.control.feature_warnings import feature_warnings
-from tondo.app.control.namespaces import STREAM, TABLE, names_of
 from tondo.app.control.replaced_sources import retention_warnings, successor_warnings
-from tondo.app.control.resources import Resource, Stored
 from tondo.app.control.unit_warnings import UnitCheck
-from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.deployments.policy.checks import (
     check_experiments,
     check_fallbacks,

@@ -11,17 +11,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from tondo.app.control.catalog import Catalog, Delete, Put
+from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.deployment_status import progress_of, status_of
+from tondo.app.catalog.documents import document_of, resource_data, resource_from, status_from
+from tondo.app.catalog.resources import DEFINITIONS, Condition, Resource, Status
+from tondo.app.catalog.run_status import record
+from tondo.app.catalog.specs import DRIFT, DeploymentSpec
+from tondo.app.catalog.store import Catalog, Delete, Put
+from tondo.app.catalog.view_versions import readers_in
 from tondo.app.control.consequences import TableSize
-from tondo.app.control.dependents import dependents_of
-from tondo.app.control.documents import document_of, resource_data, resource_from, status_from
 from tondo.app.control.others_changes import plan_in, refuse_overtaken
 from tondo.app.control.plan import Plan
-from tondo.app.control.progress import progress_of, status_of
-from tondo.app.control.resources import DEFINITIONS, Condition, Resource, Status
-from tondo.app.control.runs import record
-from tondo.app.control.specs import DRIFT, DeploymentSpec
-from tondo.app.control.view_versions import readers_in
 from tondo.app.deployments.policy.state_machine import ORDERS
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.experiments.policy.arms import (

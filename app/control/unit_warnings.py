@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 from tondo.features.checks import BareNumber, how_to_write, is_round_in_another_unit, lacks_unit
 from tondo.features.definitions import (
     FeatureService,

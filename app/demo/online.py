@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.control.resources import Stored
+from tondo.app.catalog.resources import Stored
 from tondo.app.data.service import online as online_jobs
 from tondo.app.demo.replay import first_requests, next_period
 from tondo.app.demo.report import Result

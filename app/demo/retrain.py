@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
 from tondo.app.control.service import apply_arguments
 from tondo.app.demo.learn import Trained, trained
 from tondo.app.demo.online import wait_until_served

@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
-from tondo.app.control.specs import CHAMPION
+from tondo.app.catalog.specs import CHAMPION
 from tondo.app.errors import Unavailable
 from tondo.app.platform.cluster import Cluster
 from tondo.app.platform.compose import Platform

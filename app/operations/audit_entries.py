@@ -9,9 +9,9 @@ from typing import Any
 from pydantic import BaseModel
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.kinds import kind_of
-from tondo.app.control.names import STORED
-from tondo.app.control.runs import CANCELLED
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.names import STORED
+from tondo.app.catalog.run_status import CANCELLED
 from tondo.app.errors import TondoError
 from tondo.app.operations.permissions import Data, without_names
 from tondo.app.platform.change_record import PLATFORM

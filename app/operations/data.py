@@ -10,9 +10,9 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.definitions import library_of
-from tondo.app.control.dependents import needs_of
-from tondo.app.control.resources import DEFINITIONS, of_definition
+from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.dependents import needs_of
+from tondo.app.catalog.resources import DEFINITIONS, of_definition
 from tondo.app.data.service import online, outage_snapshots, retrieval, statistics
 from tondo.app.data.service.ingest import given_row, put_in, request_row
 from tondo.app.data.service.previews import preview_file

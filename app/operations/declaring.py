@@ -21,8 +21,8 @@ from urllib.parse import quote
 from pydantic import BaseModel, Field, ValidationError
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
-from tondo.app.control.kinds import kind_of
-from tondo.app.control.names import STORED
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.names import STORED
 from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
 from tondo.app.operations.audit_entries import outcome_in, subject_of, summary_of
 from tondo.app.operations.permissions import forbidden, of_caller, refuse_without, seen

@@ -8,7 +8,7 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.names import TABLE
+from tondo.app.catalog.names import TABLE
 from tondo.app.data.service import lake, retrieval
 from tondo.app.data.service.published_tables import PublishedTables
 from tondo.app.data.service.visibility import table_filter, visible_set, visible_sets

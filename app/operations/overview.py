@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import Identity, Role
-from tondo.app.control.documents import document_of
+from tondo.app.catalog.documents import document_of
 from tondo.app.diagnostics.service.service_levels import service_levels, traffic
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, visible

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from fnmatch import fnmatchcase
 
 from tondo.app.access.roles import EVERYWHERE, Identity
-from tondo.app.control.kinds import kind_of
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.resources import Resource
 from tondo.app.platform.compose import Platform
 
 

@@ -12,13 +12,13 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from tondo.app.access.roles import EVERYWHERE, Role
-from tondo.app.control.chains import homes_of_logs
-from tondo.app.control.dependents import named_in, needs_of
-from tondo.app.control.reads import tables_read
-from tondo.app.control.resources import Resource
-from tondo.app.control.selecting import is_pattern
-from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
-from tondo.app.control.visibility import Visibility
+from tondo.app.catalog.chains import homes_of_logs
+from tondo.app.catalog.dependents import named_in, needs_of
+from tondo.app.catalog.reads import tables_read
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.selecting import is_pattern
+from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
+from tondo.app.catalog.visibility import Visibility
 from tondo.app.data.service.prediction_table import family_table
 from tondo.app.operations.subjects import home_of
 from tondo.features.sources import DEAD_LETTERS, Source

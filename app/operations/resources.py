@@ -10,16 +10,16 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.dependents import dependents_of
-from tondo.app.control.documents import document_of
-from tondo.app.control.history import history_of
-from tondo.app.control.kinds import KINDS, kind_of
-from tondo.app.control.names import with_own_names
-from tondo.app.control.namespaces import GLOBAL_KINDS
-from tondo.app.control.reads import addresses_read, is_within
+from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.history import history_of
+from tondo.app.catalog.kinds import KINDS, kind_of
+from tondo.app.catalog.names import with_own_names
+from tondo.app.catalog.namespaces import GLOBAL_KINDS
+from tondo.app.catalog.reads import addresses_read, is_within
+from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored, read_document
+from tondo.app.catalog.visibility import Visibility, list_dependents
 from tondo.app.control.replaced_sources import retention_warnings
-from tondo.app.control.resources import DEFINITIONS, Resource, Stored, read_document
-from tondo.app.control.visibility import Visibility, list_dependents
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.experiments.policy.arms import has_stopped
 from tondo.app.operations.declaring import Scope, operation

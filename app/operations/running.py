@@ -14,9 +14,9 @@ from tondo.app.alerts.service.alerting import list_alerts, silence_alerts
 from tondo.app.alerts.service.delivery import send_test
 from tondo.app.alerts.service.owners import former_projects
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
-from tondo.app.control.chains import chains_in
-from tondo.app.control.kinds import kind_of
-from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
+from tondo.app.catalog.chains import chains_in
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.data.service.online import old_data_in
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.deployments.service.explaining import explain

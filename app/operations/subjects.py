@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from functools import cache
 
-from tondo.app.control.kinds import kind_of
-from tondo.app.control.names import VIEW
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.names import VIEW
+from tondo.app.catalog.resources import Resource
 from tondo.app.platform.change_record import MLFLOW
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.runs import find_run

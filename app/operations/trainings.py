@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.automation.service.backfill import plan_backfill
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict, NotFound, TondoError, usage
 from tondo.app.operations.declaring import Advance, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen

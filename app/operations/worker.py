@@ -21,7 +21,7 @@ import orjson
 from pydantic import BaseModel
 
 from tondo.app.access.roles import Identity, Role, caller
-from tondo.app.control.names import STORED
+from tondo.app.catalog.names import STORED
 from tondo.app.operations.declaring import ROWS, NewFile, Operation, checked, is_body, sent_files
 from tondo.app.platform.change_record import current_work
 from tondo.app.platform.compose import Platform, open_platform

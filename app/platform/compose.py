@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 
 from tondo.app.access.keys import KeyFile
 from tondo.app.access.roles import Identity
-from tondo.app.control.catalog import Catalog, Put
+from tondo.app.catalog.definitions import library_of, views_in
+from tondo.app.catalog.names import MODEL, VIEW, Names, kinds_of, lent_views
+from tondo.app.catalog.resources import DEFINITIONS
+from tondo.app.catalog.store import Catalog, Put
+from tondo.app.catalog.view_versions import Defined, readers_in
 from tondo.app.control.consequences import TableSize
-from tondo.app.control.definitions import library_of, views_in
-from tondo.app.control.names import MODEL, VIEW, Names, kinds_of, lent_views
-from tondo.app.control.resources import DEFINITIONS
-from tondo.app.control.view_versions import Defined, readers_in
 from tondo.app.platform.cluster import Cluster, running_cluster
 from tondo.app.platform.disks import is_shared
 from tondo.app.platform.home import Home

@@ -26,7 +26,7 @@ from pydantic import (
 )
 
 from tondo.app.access.private_urls import LOOPBACK, is_private
-from tondo.app.control.validation import misread_values, validated
+from tondo.app.catalog.validation import misread_values, validated
 from tondo.app.errors import SettingsError
 from tondo.app.platform.disks import is_shared
 from tondo.features.naming import did_you_mean

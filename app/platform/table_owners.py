@@ -9,9 +9,9 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import cached_property
 
-from tondo.app.control.chains import homes_of_logs
-from tondo.app.control.namespaces import candidates, prefix_for, prefix_of, without_prefix
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.chains import homes_of_logs
+from tondo.app.catalog.namespaces import candidates, prefix_for, prefix_of, without_prefix
+from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform
 from tondo.app.quotas.service.data_usage import TABLE_PROJECT

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.control.kinds import KINDS, kind_of
+from tondo.app.catalog.kinds import KINDS, kind_of
 from tondo.app.errors import TondoError, Usage, usage
 from tondo.app.surface.next_hint import show_next
 from tondo.app.surface.output import (
@@ -227,7 +227,7 @@ def plan_text(planned: Mapping[str, Any]) -> str:
 
 def diff_text(changes: Mapping[str, Any]) -> str:
     """Changes with their fields as text."""
-    from tondo.app.control.differences import difference_lines
+    from tondo.app.catalog.differences import difference_lines
 
     lines = []
     for change in changes["changes"]:
@@ -311,7 +311,7 @@ def _without_status(kind: str) -> str:
 
 
 def _history_text(events: Sequence[Mapping[str, Any]]) -> str:
-    from tondo.app.control.differences import difference_lines
+    from tondo.app.catalog.differences import difference_lines
 
     lines = ["history:"]
     for event in events:

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from tondo.app.access.roles import EVERYWHERE, Role
-from tondo.app.control.names import STORED
+from tondo.app.catalog.names import STORED
 from tondo.app.errors import Usage
 from tondo.app.platform.change_record import on_record
 from tondo.app.platform.cluster import in_ray_job

@@ -11,7 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.control.names import STORED
+from tondo.app.catalog.names import STORED
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.projects.service import applying

@@ -15,9 +15,9 @@ from time import monotonic, sleep
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.access.private_urls import is_private
-from tondo.app.control.definitions import views_in
-from tondo.app.control.names import lent_views
-from tondo.app.control.resources import read_document
+from tondo.app.catalog.definitions import views_in
+from tondo.app.catalog.names import lent_views
+from tondo.app.catalog.resources import read_document
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.models.service.batch_predictions import is_lake_table
 from tondo.app.operations.declaring import ROWS, Operation, Page

@@ -99,7 +99,7 @@ ONLY_HERE_MAY = {
     "app/access/signing": {"cryptography"},
     "app/api/": {"anyio", "fastapi", "starlette"},
     "app/api/recent_metrics": {"prometheus_client"},
-    "app/control/cron": {"cronsim"},
+    "app/catalog/cron": {"cronsim"},
     "app/cluster/service/kubernetes/export": {"jinja2"},
     "app/operations/tool_server": {"anyio", "mcp"},
     "app/platform/postgres": {"psycopg"},

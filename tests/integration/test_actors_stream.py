@@ -14,9 +14,9 @@ import ray
 
 from tests.pings import heads, ping, ping_view, published, undisturbed
 from tondo.actors.online.event_writer import start_event_writer
+from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.store import Put
 from tondo.app.cluster.service.loop.plane import stream_actor
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import of_definition
 from tondo.app.data.service.online import get_online, materialize
 from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.compose import Platform

@@ -19,9 +19,9 @@ from tests.servers.fault_proxy import FAULTS, FaultProxy, fault_proxy
 from tests.servers.redis import RedisServer, redis_server
 from tests.unit.conftest import Exporter
 from tests.unit.test_app_online_jobs import PAIR, SOURCE, VIEW, nothing
+from tondo.app.catalog.resources import make, of_definition
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.control.plan import plan as plan_of
-from tondo.app.control.resources import make, of_definition
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.outage_snapshots import is_due, take
 from tondo.app.erasure.service.job import erase, subject_of

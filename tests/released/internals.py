@@ -56,8 +56,8 @@ def setting_variables() -> dict[str, str]:
 
 def resource_schemas() -> dict[str, Any]:
     """The JSON Schema of the spec of each kind that users write in YAML."""
-    from tondo.app.control.resources import WRITTEN
-    from tondo.app.control.specs import SPECS
+    from tondo.app.catalog.resources import WRITTEN
+    from tondo.app.catalog.specs import SPECS
 
     return {kind: SPECS[kind].model_json_schema() for kind in WRITTEN}
 
@@ -159,9 +159,9 @@ async def gateway() -> AsyncIterator[Any]:
 
 def reconcile() -> None:
     """Runs the control loop against an in-memory cluster, which saves what replicas serve."""
+    from tondo.app.catalog.deployment_status import Verdict
     from tondo.app.cluster.service.loop.plane import ControlPlane
     from tondo.app.cluster.service.loop.world import MemoryWorld
-    from tondo.app.control.progress import Verdict
 
     platform = open_platform()
     plane = ControlPlane(

@@ -19,10 +19,10 @@ from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.automation.service.chores import Chores, Monitors
 from tondo.app.automation.service.view_schedules import ViewSchedules
-from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.progress import Candidate, Verdict
-from tondo.app.control.resources import Condition, Status, make
-from tondo.app.control.runs import record, run_status
+from tondo.app.catalog.deployment_status import Candidate, Verdict
+from tondo.app.catalog.resources import Condition, Status, make
+from tondo.app.catalog.run_status import record, run_status
+from tondo.app.catalog.store import Delete, Put
 from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.monitoring.service import acting

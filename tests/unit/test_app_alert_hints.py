@@ -13,8 +13,8 @@ import typer
 
 from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
+from tondo.app.catalog.deployment_status import Verdict
 from tondo.app.cli import app
-from tondo.app.control.progress import Verdict
 from tondo.app.errors import Conflict
 from tondo.features.durations import MINUTE
 

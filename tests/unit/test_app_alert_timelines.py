@@ -16,8 +16,8 @@ from tondo.app.alerts.policy.findings import NOT_YET, Alert, Finding, Unknown
 from tondo.app.alerts.policy.outages import Stopped
 from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
-from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.resources import Status, of_definition
+from tondo.app.catalog.resources import Status, of_definition
+from tondo.app.catalog.store import Delete, Put
 from tondo.app.errors import Unavailable
 from tondo.features import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND

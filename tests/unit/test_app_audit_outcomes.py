@@ -14,7 +14,7 @@ import tondo as api
 from tests.conftest import Tondo
 from tondo.app.audit.commands.watch import _line
 from tondo.app.audit.service.log import NOW, changes, changes_since, verify
-from tondo.app.control import runs
+from tondo.app.catalog import run_status
 from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, QuotaUsedUp, TondoError
 from tondo.app.operations.audit_entries import outcome_in
 from tondo.app.platform import change_record
@@ -134,8 +134,8 @@ def test_operations_have_their_true_outcomes(tondo: Tondo, shop: Path, tmp_path:
 @pytest.mark.parametrize(
     ("operation", "result", "outcome"),
     [
-        ("cancel", {"phase": runs.CANCELLED}, "done"),
-        ("cancel", {"phase": runs.SUCCEEDED}, "failed"),
+        ("cancel", {"phase": run_status.CANCELLED}, "done"),
+        ("cancel", {"phase": run_status.SUCCEEDED}, "failed"),
         ("publish", [{"problem": ""}], "done"),
         ("publish", [{"problem": ""}, {"problem": "the catalog is down"}], "failed"),
     ],
@@ -147,12 +147,16 @@ def test_a_result_may_report_a_failure(operation: str, result: Any, outcome: str
 
 def test_a_training_has_the_outcome_of_its_run(platform: Platform) -> None:
     """It is listed when it begins, but is not done before it has succeeded."""
-    ends = {runs.RUNNING: "running", runs.SUCCEEDED: "done", runs.FAILED: "failed"}
+    ends = {
+        run_status.RUNNING: "running",
+        run_status.SUCCEEDED: "done",
+        run_status.FAILED: "failed",
+    }
     with platform.catalog_writer("a test") as catalog:
         for end in ends:
-            for phase in (runs.PENDING, end):
-                status = runs.run_status(phase, "", 1, {})
-                runs.record(catalog, f"m-{end.lower()}", {"model": "shop.m"}, status)
+            for phase in (run_status.PENDING, end):
+                status = run_status.run_status(phase, "", 1, {})
+                run_status.record(catalog, f"m-{end.lower()}", {"model": "shop.m"}, status)
     assert outcomes(platform) == [("create", outcome) for outcome in ends.values()]
 
 

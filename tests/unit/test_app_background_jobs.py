@@ -19,7 +19,7 @@ from tondo.app.automation.service.background_jobs import (
     check_for_stuck_jobs,
     job_alerts,
 )
-from tondo.app.control.resources import Status
+from tondo.app.catalog.resources import Status
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.platform import entry_point
 from tondo.app.platform.compose import Platform, open_platform

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.control.bare_numbers import check_bare_numbers
-from tondo.app.control.specs import readable_spec
+from tondo.app.catalog.bare_numbers import check_bare_numbers
+from tondo.app.catalog.specs import readable_spec
 from tondo.app.errors import BadInput
 from tondo.app.times import read_moment
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.databases import change
-from tondo.app.control.catalog import Catalog, Delete, Put
-from tondo.app.control.resources import Condition, Resource, Status, make
+from tondo.app.catalog.resources import Condition, Resource, Status, make
+from tondo.app.catalog.store import Catalog, Delete, Put
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.testing import ManualClock
 from tondo.training.gallery.database import Database

@@ -14,9 +14,9 @@ import pytest
 import yaml
 
 from tests.conftest import ROOT, Tondo
-from tondo.app.control.documents import status_data
-from tondo.app.control.resources import Status
-from tondo.app.control.runs import run_status
+from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.resources import Status
+from tondo.app.catalog.run_status import run_status
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import open_platform
 

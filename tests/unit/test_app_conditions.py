@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.control.conditions import LONGEST, evaluate
-from tondo.app.control.resources import make, read_yaml
-from tondo.app.control.version_facts import example_facts, facts_of, metrics_in
+from tondo.app.catalog.conditions import LONGEST, evaluate
+from tondo.app.catalog.resources import make, read_yaml
+from tondo.app.catalog.version_facts import example_facts, facts_of, metrics_in
 from tondo.app.errors import BadInput
 from tondo.features.durations import DAY
 from tondo.training.gallery import Metric, ModelVersion

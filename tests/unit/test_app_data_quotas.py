@@ -16,8 +16,8 @@ import orjson
 import pyarrow as pa
 import pytest
 
-from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.resources import make, of_definition
+from tondo.app.catalog.resources import make, of_definition
+from tondo.app.catalog.store import Delete, Put
 from tondo.app.data.service.ingest import put_in
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.platform.compose import Platform

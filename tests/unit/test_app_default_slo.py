@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from tests.unit.conftest import PROJECT
-from tondo.app.control.documents import document_of
+from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.resources import Stored, make, read_document
 from tondo.app.control.plan import plan
-from tondo.app.control.resources import Stored, make, read_document
 
 
 def promised_after(tondo: Any, shop: Path, spec: str) -> float:

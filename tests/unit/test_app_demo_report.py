@@ -9,7 +9,7 @@ from pathlib import Path
 import orjson
 import pytest
 
-from tondo.app.control.resources import Status, Stored, make
+from tondo.app.catalog.resources import Status, Stored, make
 from tondo.app.demo.learn import trained
 from tondo.app.demo.online import Materialized, serves
 from tondo.app.demo.report import (

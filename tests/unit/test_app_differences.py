@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.conftest import Tondo
-from tondo.app.control.differences import difference_lines, differences
-from tondo.app.control.resources import Resource, make, of_definition
+from tondo.app.catalog.differences import difference_lines, differences
+from tondo.app.catalog.resources import Resource, make, of_definition
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, last
 
 

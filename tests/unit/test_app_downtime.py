@@ -19,9 +19,9 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.alerts.service.check_ledger import CheckLedger
 from tondo.app.api.application import build_app
 from tondo.app.api.console.rendering import HOME
-from tondo.app.control.catalog import Put
-from tondo.app.control.progress import Candidate, Progress, status_of
-from tondo.app.control.resources import make
+from tondo.app.catalog.deployment_status import Candidate, Progress, status_of
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Put
 from tondo.app.diagnostics.commands.top_page import plain
 from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.platform.compose import Platform, open_platform

@@ -12,10 +12,10 @@ import pytest
 from tests.learnable_flights import MINUTE, START
 from tests.logged import logged
 from tests.unit.conftest import create_table, times
-from tondo.app.control.documents import status_data
-from tondo.app.control.resources import Status, Stored, make
+from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.resources import Status, Stored, make
+from tondo.app.catalog.specs import MonitorSpec, RuleSpec
 from tondo.app.control.service import apply_arguments
-from tondo.app.control.specs import MonitorSpec, RuleSpec
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.takeover import unfamiliar_inputs

@@ -14,7 +14,7 @@ import pytest
 from tests.learnable_flights import flights_frame, flights_model, flights_plan, write_flights
 from tests.trained import trained
 from tondo.app.api.console.drift_table import drift_table
-from tondo.app.control.specs import MonitorSpec
+from tondo.app.catalog.specs import MonitorSpec
 from tondo.app.monitoring.commands import _cells
 from tondo.app.monitoring.service.drift import DriftResult, compare_counts, compare_rows
 from tondo.app.monitoring.service.input_ledger import Seen

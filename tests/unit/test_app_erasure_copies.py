@@ -18,7 +18,7 @@ from tests.conftest import Tondo
 from tests.erasure_teams import apply, source, view
 from tests.erasure_world import NOON, held
 from tests.made_packages import put
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
 from tondo.app.data.service.origins import MADE_BY, Origin, record_origin
 from tondo.app.data.service.retrieval import JoinOptions, create_set
 from tondo.app.models.service.batch_predictions import predict_rows

@@ -15,7 +15,7 @@ from tests.conftest import Tondo
 from tests.erasure_teams import apply, ingest, source, view
 from tests.erasure_world import KEY, NOON, held
 from tests.logged import bare, kept
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
 from tondo.app.erasure.policy.matching import KeyMatcher, Match
 from tondo.app.platform.change_record import PLATFORM, put_on_record, recorded_changes
 from tondo.app.platform.compose import Platform, open_platform

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.erasure_teams import SCHEMA, resources, source, view
-from tondo.app.control.resources import Resource, Stored, make
+from tondo.app.catalog.resources import Resource, Stored, make
 from tondo.app.erasure.service.inventory import Inventory
 from tondo.app.erasure.service.lineage import Lineage
 from tondo.features import Entity, FeatureService, RequestView, ref

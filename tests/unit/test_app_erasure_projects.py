@@ -29,7 +29,7 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.api import observations
 from tondo.app.api.observations import erasures
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import Platform, open_platform

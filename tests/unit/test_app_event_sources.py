@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.test_app_event_intake import STILL, TAPS
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import of_definition
+from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.store import Put
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings

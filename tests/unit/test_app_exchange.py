@@ -17,7 +17,7 @@ from tests.conftest import Tondo
 from tests.learnable_flights import flights_frame, flights_plan
 from tests.made_packages import FAMILY, put
 from tondo.app.access.signing import Signature, own_key, sign
-from tondo.app.control.runs import SUCCEEDED, record, run_status
+from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.models.service import bundle
 from tondo.app.models.service.exchange import export_version, import_version

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tondo.app.control.feature_text import duration, written
+from tondo.app.catalog.feature_text import duration, written
 from tondo.features import col, count, hours, last, mean, query_time, ref
 from tondo.features.durations import days, milliseconds, minutes
 

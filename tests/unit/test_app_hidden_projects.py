@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 
 from tests.console_world import observe
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.documents import document_of
-from tondo.app.control.names import with_own_names
-from tondo.app.control.resources import Resource, Stored, make, of_definition
-from tondo.app.control.runs import SUCCEEDED, record, run_status
+from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.names import with_own_names
+from tondo.app.catalog.resources import Resource, Stored, make, of_definition
+from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
 from tondo.app.data.service.prediction_table import family_table
 from tondo.app.deployments.service.explaining import logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError

@@ -22,10 +22,10 @@ from tests.released_home import unpacked
 from tondo.app import cli
 from tondo.app.api.application import build_app
 from tondo.app.api.callers import Callers
-from tondo.app.control.catalog import Put
-from tondo.app.control.documents import status_data
-from tondo.app.control.resources import make
-from tondo.app.control.runs import run_status
+from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.store import Put
 from tondo.app.control.service import ControlService
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
 from tondo.app.platform.change_record import recorded_changes

@@ -6,8 +6,8 @@ import pytest
 
 import tondo as python_api
 from tests.conftest import Tondo
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Put
 from tondo.app.platform.compose import open_platform
 
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from tondo.app.audit.service import log
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import Status, make
+from tondo.app.catalog.resources import Status, make
+from tondo.app.catalog.store import Put
 from tondo.app.platform.change_record import put_on_record
 from tondo.app.platform.compose import open_platform
 from tondo.features.durations import SECOND

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.control.specs import read_duration as from_yaml
+from tondo.app.catalog.specs import read_duration as from_yaml
 from tondo.app.data.service.ingest import typed_value
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.surface.session import pairs

@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from tondo.app.control.catalog import Catalog, Put
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Catalog, Put
 from tondo.app.platform.compose import open_platform
 
 

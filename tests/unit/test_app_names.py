@@ -9,8 +9,8 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.app.access.roles import Identity, Role
-from tondo.app.control.names import Names, full_name, with_own_names
-from tondo.app.control.resources import make
+from tondo.app.catalog.names import Names, full_name, with_own_names
+from tondo.app.catalog.resources import make
 from tondo.app.control.service import apply_arguments
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.operations.data import read_values

@@ -12,7 +12,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.unit.test_app_plan import edit
-from tondo.app.control.catalog import Catalog
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.errors import Conflict
 from tondo.app.platform.compose import open_platform

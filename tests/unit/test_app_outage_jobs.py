@@ -7,9 +7,9 @@ from pathlib import Path
 
 from tests.online_commands import installation
 from tests.unit.test_app_online_jobs import PAIR, SOURCE, VIEW, nothing
+from tondo.app.catalog.deployment_status import STEADY, Candidate, Progress, status_of
+from tondo.app.catalog.resources import Status, make, of_definition
 from tondo.app.control.plan import plan
-from tondo.app.control.progress import STEADY, Candidate, Progress, status_of
-from tondo.app.control.resources import Status, make, of_definition
 from tondo.app.data.service.outage_snapshots import is_due, take
 from tondo.features import FeatureService, count
 from tondo.features.definitions import Definition

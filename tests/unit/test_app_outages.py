@@ -22,8 +22,8 @@ from tondo.app.alerts.policy.outages import (
 from tondo.app.alerts.service import outages as module
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.alerts.service.outages import Outages
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import of_definition
+from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.store import Put
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import LEAST_FREE
 from tondo.app.platform.settings import load_settings

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.test_app_reconcile import FAMILY, Bench
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
 from tondo.app.deployments.policy.dedicated_replicas import (
     GRADUATES_AFTER,
     RETURNS_AFTER,

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from tests.conftest import Tondo
+from tondo.app.catalog.resources import Stored, of_definition
 from tondo.app.control.consequences import TableSize
 from tondo.app.control.plan import plan
-from tondo.app.control.resources import Stored, of_definition
 from tondo.features import Source, days
 
 DEFINITIONS = """

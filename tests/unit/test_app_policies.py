@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from tondo.app.control.dependents import dependents_of
+from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.resources import Resource, make, of_definition
 from tondo.app.control.plan import plan
-from tondo.app.control.resources import Resource, make, of_definition
 from tondo.app.deployments.policy.checks import policies_of
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.features import Entity, FeatureService, FeatureView, RequestView, Source, col, count

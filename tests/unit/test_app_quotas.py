@@ -11,10 +11,10 @@ import pytest
 from tests.conftest import Tondo
 from tests.released_home import unpacked
 from tondo.app.access.roles import EVERYWHERE, Role
-from tondo.app.control.catalog import Catalog, Put
+from tondo.app.catalog.resources import Resource, Stored, make, of_definition
+from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.store import Catalog, Put
 from tondo.app.control.plan import plan
-from tondo.app.control.resources import Resource, Stored, make, of_definition
-from tondo.app.control.runs import run_status
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.operations.reach import Reach, role_for

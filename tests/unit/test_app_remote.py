@@ -20,8 +20,8 @@ import tondo as python_api
 from tests.loopback import on_port
 from tests.unit.conftest import MODEL, PROJECT
 from tondo.app.api.application import build_app
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Put
 from tondo.app.errors import AppError, Unavailable
 from tondo.app.platform import work
 from tondo.app.platform.compose import Platform, open_platform

@@ -6,15 +6,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.app.control.documents import (
+from tondo.app.catalog.documents import (
     document_of,
     resource_data,
     resource_from,
     status_data,
     status_from,
 )
-from tondo.app.control.kinds import kind_of
-from tondo.app.control.resources import Condition, Resource, Status, Stored, make, read_yaml
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.resources import Condition, Resource, Status, Stored, make, read_yaml
 from tondo.app.errors import BadInput
 
 HEAD = "apiVersion: tondo/v1\nkind: {kind}\nmetadata: {{name: x}}\nspec: {spec}\n"

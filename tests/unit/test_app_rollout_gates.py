@@ -12,8 +12,8 @@ import pytest
 
 from tests.control_bench import FAMILY, ControlBench
 from tests.installation import wait_until
+from tondo.app.catalog.deployment_status import Replica, Slot
 from tondo.app.cluster.service.loop.world import MemoryWorld
-from tondo.app.control.progress import Replica, Slot
 from tondo.features.durations import HOUR
 from tondo.serving.models.desired import DesiredState
 

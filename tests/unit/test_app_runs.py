@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from tests.released_home import unpacked
+from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.run_status import run_status
 from tondo.app.control.consequences import TableSize
-from tondo.app.control.documents import status_data
-from tondo.app.control.runs import run_status
 from tondo.app.errors import Cancelled
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform, open_platform

@@ -16,10 +16,10 @@ from tests.released_home import unpacked
 from tondo.app.automation.service.schedules import Schedules
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewSchedules
-from tondo.app.control.catalog import Catalog, Delete, Put
-from tondo.app.control.cron import latest_time, times_after, times_between
-from tondo.app.control.resources import make
-from tondo.app.control.runs import run_status
+from tondo.app.catalog.cron import latest_time, times_after, times_between
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.store import Catalog, Delete, Put
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_outcomes import Outcome

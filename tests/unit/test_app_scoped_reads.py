@@ -21,9 +21,9 @@ from tondo.app.access.hints import ASK_OPERATOR, hint_for, role_needed
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import GROUPS
 from tondo.app.api.project_metrics import visible_lines
-from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.kinds import KINDS
-from tondo.app.control.resources import make
+from tondo.app.catalog.kinds import KINDS
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Delete, Put
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.diagnostics.service import logs
 from tondo.app.diagnostics.service.project_status import findings, visible_rows

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import of_definition
-from tondo.app.control.view_versions import Defined
+from tondo.app.catalog.resources import of_definition
+from tondo.app.catalog.store import Put
+from tondo.app.catalog.view_versions import Defined
 from tondo.app.data.service.online import get_online
 from tondo.app.data.service.online import materialize as bring_online
 from tondo.app.data.service.stream_ingest import ingest_stream

@@ -8,7 +8,7 @@ import pyarrow as pa
 import pytest
 
 from tests.unit.test_app_hidden_projects import send, source
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
 from tondo.app.errors import Conflict
 from tondo.app.operations import resources
 from tondo.app.operations.declaring import here

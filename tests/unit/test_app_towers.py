@@ -15,8 +15,8 @@ import pytest
 
 from tests.learnable_flights import START
 from tests.unit.conftest import Exporter, times
+from tondo.app.catalog.deployment_status import Candidate, Verdict
 from tondo.app.cluster.service.replica import make_replica
-from tondo.app.control.progress import Candidate, Verdict
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.explaining import explain

@@ -13,11 +13,11 @@ import pytest
 import tondo as python_api
 from tests.released_home import unpacked
 from tondo.app.access.roles import Identity, caller
-from tondo.app.control.catalog import Put
-from tondo.app.control.documents import status_data
-from tondo.app.control.resources import make
-from tondo.app.control.runs import run_status
-from tondo.app.control.specs import QuotaSpec
+from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.run_status import run_status
+from tondo.app.catalog.specs import QuotaSpec
+from tondo.app.catalog.store import Put
 from tondo.app.errors import Conflict
 from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform, open_platform

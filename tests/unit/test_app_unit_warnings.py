@@ -17,8 +17,8 @@ from tests.unit.test_features_durations import (
     WEEK_US,
     view,
 )
+from tondo.app.catalog.resources import Resource, Stored, of_definition
 from tondo.app.control.plan import MEANING, plan
-from tondo.app.control.resources import Resource, Stored, of_definition
 from tondo.app.control.unit_warnings import UnitCheck, bare_number_warnings
 from tondo.features.language.expressions import Lit
 

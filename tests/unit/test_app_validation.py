@@ -16,7 +16,7 @@ from tests.conftest import ROOT
 from tests.hostile_models import CHANGES, as_ubjson
 from tests.learnable_flights import flights_library
 from tests.made_packages import FAMILY, Stored, store
-from tondo.app.control.progress import Candidate, Verdict
+from tondo.app.catalog.deployment_status import Candidate, Verdict
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.features import FeatureService, FeatureView, Library, col, hours, mean

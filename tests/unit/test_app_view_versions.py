@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from tests.unit.test_app_online_jobs import nothing
-from tondo.app.control.catalog import Catalog, Delete, Put
-from tondo.app.control.definitions import library_of
-from tondo.app.control.progress import Candidate, Progress, status_of
-from tondo.app.control.resources import Status, make, of_definition
-from tondo.app.control.view_versions import Defined, readers_in
+from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.deployment_status import Candidate, Progress, status_of
+from tondo.app.catalog.resources import Status, make, of_definition
+from tondo.app.catalog.store import Catalog, Delete, Put
+from tondo.app.catalog.view_versions import Defined, readers_in
 from tondo.app.data.service.online import bring_online
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.experiments.policy.arms import RUNNING, Course, status_of_course, stopped

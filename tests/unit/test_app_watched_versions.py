@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 import tondo.features as f
-from tondo.app.control.catalog import Put
-from tondo.app.control.resources import make
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Put
 from tondo.app.errors import NotFound
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.monitoring.service.calendar_columns import calendar_columns

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import yaml
 
-from tondo.app.control.resources import WRITTEN, make, read_yaml
-from tondo.app.control.specs import readable_spec
+from tondo.app.catalog.resources import WRITTEN, make, read_yaml
+from tondo.app.catalog.specs import readable_spec
 from tondo.app.errors import BadInput, SettingsError
 from tondo.app.platform.settings import load_settings
 from tondo.app.projects.service.loading.field_warnings import field_warnings

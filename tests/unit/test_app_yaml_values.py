@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tondo.app.control.resources import read_yaml
+from tondo.app.catalog.resources import read_yaml
 from tondo.app.errors import BadInput, TondoError
 from tondo.app.llm.service.assembly import load_config
 from tondo.app.llm.service.evaluation import Grading, read_cases

@@ -14,8 +14,8 @@ import typer
 from tests import reference
 from tests.conftest import ROOT
 from tests.manual import GUIDES, is_shown
+from tondo.app.catalog.resources import read_yaml
 from tondo.app.cli import app
-from tondo.app.control.resources import read_yaml
 
 PAGES = [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 SHELLS = ("console", "sh", "bash")

@@ -9,7 +9,7 @@ import pytest
 import tondo
 from examples.prompts.prepare import prepare
 from tests.conftest import ROOT
-from tondo.app.control.specs import CHAMPION
+from tondo.app.catalog.specs import CHAMPION
 from tondo.app.platform.compose import open_platform
 from tondo.training.package import load_package
 

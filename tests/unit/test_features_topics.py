@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.memory_topic import AT, CORRECTED, SOURCE, FailingLog, Pipeline
-from tondo.app.control.reads import addresses_read, is_within
-from tondo.app.control.resources import of_definition
+from tondo.app.catalog.reads import addresses_read, is_within
+from tondo.app.catalog.resources import of_definition
 from tondo.app.control.topic_warnings import topic_warnings
 from tondo.features import DefinitionError, Entity, FeatureView, Source, col, count, days, last
 from tondo.features.errors import BadInput, Conflict, Unavailable

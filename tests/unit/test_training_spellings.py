@@ -20,7 +20,7 @@ from tests.generated_models import TYPES
 from tests.unit.test_training_answer_remarks import package_of
 from tests.unit.test_training_generated_models import prepared
 from tests.unit.test_training_import_cases import case_of
-from tondo.app.control.specs import MonitorSpec
+from tondo.app.catalog.specs import MonitorSpec
 from tondo.app.monitoring.service.drift import compare_rows
 from tondo.features import col, when
 from tondo.features.errors import BadInput

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 
 from tondo.app.alerts.policy.findings import Alert, Finding, Unknown
-from tondo.app.control.progress import (
+from tondo.app.catalog.deployment_status import (
     ROLLED_BACK,
     ROLLING_BACK,
     STEADY,
     Progress,
     progress_of,
 )
-from tondo.app.control.resources import Stored
+from tondo.app.catalog.resources import Stored
 from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.deployments.policy.state_machine import OUTAGES
 from tondo.features.durations import MINUTE

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import get_args
 
 from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, OutageKind, Unknown
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 
 ONLINE_STORE, PREDICTORS = "Platform/online-store", "Platform/predictors"
 CATALOG, FRONT_DOOR, DISK = "Platform/catalog", "Platform/front-door", "Platform/disk"

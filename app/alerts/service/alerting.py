@@ -33,9 +33,9 @@ from tondo.app.alerts.service.delivery import Delivery, alert_data, delivery_sta
 from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.alerts.service.fallback_alerts import FallbackCheck
 from tondo.app.automation.service.background_jobs import job_alerts
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.kinds import kind_of
-from tondo.app.control.runs import OPEN
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.run_status import OPEN
+from tondo.app.catalog.store import Catalog
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW

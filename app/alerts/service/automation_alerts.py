@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding, Unknown
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.resources import Stored
-from tondo.app.control.runs import FAILED, SUCCEEDED, UNCHANGED, message_of
+from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.run_status import FAILED, SUCCEEDED, UNCHANGED, message_of
+from tondo.app.catalog.store import Catalog
 from tondo.app.monitoring.policy.retraining import ACTED
 from tondo.features.durations import MINUTE
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from tondo.app.alerts.policy.findings import Alert, Finding, Unknown, failure_of
-from tondo.app.control.specs import Slo
+from tondo.app.catalog.specs import Slo
 from tondo.app.deployments.policy.checks import projects_in, served_models, services_of
 from tondo.app.errors import DefinitionError, NotFound
 from tondo.app.monitoring.service.freshness import freshness_of

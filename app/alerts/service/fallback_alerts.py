@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, Unknown
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 from tondo.app.deployments.policy.checks import served_models
 from tondo.app.platform.compose import Platform
 from tondo.serving.models.fallback_counts import FallbackUse

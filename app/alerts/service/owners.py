@@ -7,8 +7,8 @@ from datetime import UTC, datetime, timedelta
 from itertools import dropwhile
 from typing import Any
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.history import CHANGES, DELETE
+from tondo.app.catalog.history import CHANGES, DELETE
+from tondo.app.catalog.store import Catalog
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 

@@ -11,8 +11,8 @@ import numpy as np
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.api.console.charts import levels, over_time
 from tondo.app.api.recent_metrics import Line
-from tondo.app.control.catalog import PHASE
-from tondo.app.control.specs import DeploymentSpec
+from tondo.app.catalog.specs import DeploymentSpec
+from tondo.app.catalog.store import PHASE
 from tondo.app.errors import NotFound
 from tondo.app.monitoring.service.acting import results
 from tondo.app.monitoring.service.input_ledger import InputLedger, Seen

@@ -17,7 +17,7 @@ from tondo.app.api.listing import page_of
 from tondo.app.api.project_metrics import visible_lines
 from tondo.app.api.recent_metrics import Line, RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
-from tondo.app.control.documents import document_of
+from tondo.app.catalog.documents import document_of
 from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.errors import NotFound
 from tondo.app.gateway.home import LlmHome

@@ -21,11 +21,11 @@ from tondo.app.api.listing import page_of
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.audit.service.log import latest
-from tondo.app.control.documents import document_of
-from tondo.app.control.history import history_of
-from tondo.app.control.progress import progress_of
+from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.history import history_of
+from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.control.replacement import replacement_warning
-from tondo.app.control.specs import CHAMPION, DeploymentSpec
 from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.diagnostics.service.service_levels import ModelLevels, measured, unhealthy
 from tondo.app.errors import BadInput, NotFound, TondoError

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from tondo.app.control.runs import CANCELLED, FAILED, SUCCEEDED, run_status
+from tondo.app.catalog.run_status import CANCELLED, FAILED, SUCCEEDED, run_status
 from tondo.app.errors import TondoError
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform

@@ -21,9 +21,9 @@ from tondo.app.audit.service.rows import (
     of_event,
     with_trainers,
 )
-from tondo.app.control.catalog import PHASE, Catalog, Event
-from tondo.app.control.event_chain import SEAL
-from tondo.app.control.kinds import kind_of
+from tondo.app.catalog.event_chain import SEAL
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.store import PHASE, Catalog, Event
 from tondo.app.control.service import KEY
 from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.platform.change_record import MLFLOW, PLATFORM, lines_after, recorded_changes, settle

@@ -7,9 +7,9 @@ from dataclasses import replace
 from typing import Any
 
 from tondo.app.automation.service.feed import course_of
-from tondo.app.control import runs
-from tondo.app.control.catalog import PHASE, Catalog, Event
-from tondo.app.control.resources import Stored
+from tondo.app.catalog import run_status
+from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.store import PHASE, Catalog, Event
 from tondo.app.platform.changes import (
     ACCESS,
     CANCELLED,
@@ -27,9 +27,9 @@ from tondo.training.gallery import AuditEntry
 
 Data = dict[str, Any]
 _RUN_OUTCOMES = {
-    **dict.fromkeys(runs.OPEN, RUNNING),
-    runs.FAILED: FAILED,
-    runs.CANCELLED: CANCELLED,
+    **dict.fromkeys(run_status.OPEN, RUNNING),
+    run_status.FAILED: FAILED,
+    run_status.CANCELLED: CANCELLED,
 }
 _RULE_FAILED = "failed"
 _KEY = "Key"

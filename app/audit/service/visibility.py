@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.ownership import OwnershipHistory
+from tondo.app.catalog.ownership import OwnershipHistory
 from tondo.app.control.service import KEY
 from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.permissions import Data

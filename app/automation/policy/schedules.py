@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from tondo.app.control.cron import latest_time
-from tondo.app.control.specs import ScheduleSpec
+from tondo.app.catalog.cron import latest_time
+from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.times import written
 from tondo.features.durations import MINUTE
 

@@ -14,13 +14,13 @@ from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.automation.service.feed import Firing
 from tondo.app.automation.service.happenings import RULE, Registry
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.production import was_champion
+from tondo.app.catalog.production import was_champion
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.run_status import held_by
+from tondo.app.catalog.specs import CHAMPION, reference_of
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.replacement import replacement_warning
-from tondo.app.control.resources import Resource
-from tondo.app.control.runs import held_by
 from tondo.app.control.service import ControlService, apply_arguments
-from tondo.app.control.specs import CHAMPION, reference_of
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.clock import Clock

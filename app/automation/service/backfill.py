@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.control.cron import times_between
-from tondo.app.control.runs import OPEN
-from tondo.app.control.specs import ScheduleSpec
+from tondo.app.catalog.cron import times_between
+from tondo.app.catalog.run_status import OPEN
+from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model

@@ -11,10 +11,10 @@ from typing import NamedTuple, Protocol
 
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.policy.outages import MAINTENANCE, SNAPSHOTS
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.progress import IN_STAGE
+from tondo.app.catalog.deployment_status import IN_STAGE
+from tondo.app.catalog.specs import ExperimentSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.retries import backoff
-from tondo.app.control.specs import ExperimentSpec
 from tondo.app.errors import Unavailable
 from tondo.app.experiments.policy.arms import RUNNING
 from tondo.app.platform.compose import Platform

@@ -9,12 +9,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.progress import IN_STAGE, progress_of
-from tondo.app.control.resources import Stored
+from tondo.app.catalog.deployment_status import IN_STAGE, progress_of
+from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.run_status import OPEN
+from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.retries import backoff
-from tondo.app.control.runs import OPEN
-from tondo.app.control.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.deployments.policy.rollout import stage_at
 from tondo.app.experiments.policy.arms import RUNNING, course_of
 from tondo.app.platform.compose import Platform

@@ -7,11 +7,11 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 
 from tondo.app.automation.service.happenings import Happening, Log, Registry
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.cron import latest_time, times_after
-from tondo.app.control.resources import Condition, Status, Stored
-from tondo.app.control.selecting import Home, homes_of, is_pattern, selects
-from tondo.app.control.specs import SCHEDULE, RuleSpec
+from tondo.app.catalog.cron import latest_time, times_after
+from tondo.app.catalog.resources import Condition, Status, Stored
+from tondo.app.catalog.selecting import Home, homes_of, is_pattern, selects
+from tondo.app.catalog.specs import SCHEDULE, RuleSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.monitoring.policy.retraining import WATCHING
 from tondo.app.times import written
 from tondo.features.clock import Clock

@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
 from tondo.app.alerts.service.book import AlertBook, Noted
-from tondo.app.control import progress
-from tondo.app.control.catalog import PHASE, Catalog, Event
-from tondo.app.control.specs import CHAMPION
-from tondo.app.control.version_facts import CHOICES
+from tondo.app.catalog import deployment_status
+from tondo.app.catalog.specs import CHAMPION
+from tondo.app.catalog.store import PHASE, Catalog, Event
+from tondo.app.catalog.version_facts import CHOICES
 from tondo.training.gallery import Audit, AuditEntry, Gallery
 
 RULE: Final = "rule"
@@ -110,12 +110,16 @@ def _of_phase(catalog: Catalog, event: Event) -> Happening:
     deployment, version = catalog.find("Deployment", event.name), event.data.get("version")
     if event.action != PHASE or version is None or deployment is None:
         return happening
-    if event.data["from"] not in (progress.STAGING, progress.PROMOTING, progress.ROLLING_BACK):
+    if event.data["from"] not in (
+        deployment_status.STAGING,
+        deployment_status.PROMOTING,
+        deployment_status.ROLLING_BACK,
+    ):
         return happening  # no rollout ended
     phase, kind, text = event.data["to"], "", ""
-    if phase == progress.STEADY:
+    if phase == deployment_status.STEADY:
         kind, text = "rolled_out", "is served by"
-    elif phase in (progress.ROLLED_BACK, progress.DEGRADED):
+    elif phase in (deployment_status.ROLLED_BACK, deployment_status.DEGRADED):
         kind, text = "rolled_back", "was rolled back by"
     family = deployment.resource.spec["family"]
     about = f"{text} Deployment/{event.name}"

@@ -24,13 +24,13 @@ from tondo.app.automation.service.feed import (
     status_of,
 )
 from tondo.app.automation.service.happenings import Happening, Registry, logs_of
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.conditions import evaluate
-from tondo.app.control.resources import Condition, Status, Stored
-from tondo.app.control.runs import is_open
+from tondo.app.catalog.conditions import evaluate
+from tondo.app.catalog.resources import Condition, Status, Stored
+from tondo.app.catalog.run_status import is_open
+from tondo.app.catalog.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
+from tondo.app.catalog.store import Catalog
+from tondo.app.catalog.version_facts import facts_of
 from tondo.app.control.service import ControlService
-from tondo.app.control.specs import ALERT, CHAMPION, DRIFT, SCHEDULE, RuleSpec
-from tondo.app.control.version_facts import facts_of
 from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, RetrainingPolicy, too_early
 from tondo.app.platform.compose import Platform

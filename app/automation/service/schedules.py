@@ -16,10 +16,9 @@ from tondo.app.automation.policy.schedules import (
     decide_by_changes,
     decide_by_time,
 )
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.cron import times_after
-from tondo.app.control.resources import Condition, Status, Stored
-from tondo.app.control.runs import (
+from tondo.app.catalog.cron import times_after
+from tondo.app.catalog.resources import Condition, Status, Stored
+from tondo.app.catalog.run_status import (
     FAILED,
     LOST,
     OPEN,
@@ -32,7 +31,8 @@ from tondo.app.control.runs import (
     record,
     run_status,
 )
-from tondo.app.control.specs import ScheduleSpec
+from tondo.app.catalog.specs import ScheduleSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.model_files import project_of

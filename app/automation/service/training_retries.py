@@ -6,10 +6,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.resources import Stored
+from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.run_status import FAILED, PENDING, ended, failure_detail, record, run_status
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.retries import backoff
-from tondo.app.control.runs import FAILED, PENDING, ended, failure_detail, record, run_status
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.request import RunRequest, job_of, new_run_id

@@ -7,12 +7,12 @@ from typing import Any, Protocol
 
 from tondo.app.automation.policy.schedules import Begin, Wait, decide_by_time
 from tondo.app.automation.service.schedules import due_time, refused
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.cron import times_after
-from tondo.app.control.resources import Condition, Status, Stored
+from tondo.app.catalog.cron import times_after
+from tondo.app.catalog.resources import Condition, Status, Stored
+from tondo.app.catalog.run_status import FAILED, SUCCEEDED
+from tondo.app.catalog.specs import ScheduleSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.retries import backoff
-from tondo.app.control.runs import FAILED, SUCCEEDED
-from tondo.app.control.specs import ScheduleSpec
 from tondo.app.errors import TondoError
 from tondo.app.platform.job_outcomes import Outcome
 from tondo.app.times import read_moment, written

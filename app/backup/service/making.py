@@ -25,7 +25,7 @@ from tondo.app.backup.service.copying import (
     stamp,
     write_record,
 )
-from tondo.app.control.catalog import Catalog
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.home import Home

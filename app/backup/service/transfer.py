@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tondo.app.backup.service.copying import stamp
-from tondo.app.control.catalog import copy_catalog
+from tondo.app.catalog.store import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.compose import Platform, copy_tables

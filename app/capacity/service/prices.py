@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal
 import yaml
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from tondo.app.control.validation import validated
+from tondo.app.catalog.validation import validated
 from tondo.app.errors import BadInput
 from tondo.app.platform.settings import CONFIGS
 from tondo.features.yaml_text import read_yaml_text

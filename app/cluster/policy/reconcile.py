@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from tondo.app.control.progress import STAGING, VALIDATING, Candidate, Progress, Replica
+from tondo.app.catalog.deployment_status import STAGING, VALIDATING, Candidate, Progress, Replica
 from tondo.app.deployments.policy.dedicated_replicas import Stage, next_stage, served_by
 from tondo.app.deployments.policy.rollout import split_of, stage_at
 from tondo.app.deployments.policy.state_machine import Deployment, advance, outage_of

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.control.definitions import members_of
+from tondo.app.catalog.definitions import members_of
 from tondo.app.times import written
 from tondo.features.definitions import FeatureView
 from tondo.features.durations import DAY, HOUR, SECOND, duration

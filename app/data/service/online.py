@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
+from tondo.app.catalog.names import VIEW
+from tondo.app.catalog.view_versions import Defined
 from tondo.app.cluster.service.loop.plane import EVENTS, PREDICTIONS, stream_actor, stream_actors
-from tondo.app.control.names import VIEW
-from tondo.app.control.view_versions import Defined
 from tondo.app.data.service.expired_rows import expired_view_remarks
 from tondo.app.data.service.old_data import old_data_remarks
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable

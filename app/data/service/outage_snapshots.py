@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from tondo.app.control.resources import Resource
-from tondo.app.control.view_versions import Defined
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.view_versions import Defined
 from tondo.app.data.service.online import alone
 from tondo.app.deployments.policy.checks import policies_of
 from tondo.app.errors import Conflict, TondoError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import NamedTuple
 
-from tondo.app.control.chains import homes_of_logs
+from tondo.app.catalog.chains import homes_of_logs
 from tondo.app.data.service.prediction_table import family_table
 from tondo.app.deployments.policy.checks import projects_in
 from tondo.app.platform.compose import Platform

@@ -8,7 +8,7 @@ from typing import Any
 
 import orjson
 
-from tondo.app.control.names import VIEW
+from tondo.app.catalog.names import VIEW
 from tondo.app.errors import DamagedData
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole

@@ -7,8 +7,8 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.chains import homes_of_logs
-from tondo.app.control.resources import DEFINITIONS, Resource
+from tondo.app.catalog.chains import homes_of_logs
+from tondo.app.catalog.resources import DEFINITIONS, Resource
 from tondo.app.data.service.origins import MADE_BY, projects_that_made
 from tondo.app.data.service.prediction_table import family_table
 from tondo.app.data.service.retrieval import find_set

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from tondo.app.control.resources import Resource, Stored
-from tondo.app.control.specs import DeploymentSpec, ProjectSpec
+from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.deployments.policy.rollout import stages
 from tondo.app.errors import DefinitionError, NotFound, TondoError
 from tondo.features.durations import MILLISECOND

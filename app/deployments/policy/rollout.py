@@ -16,7 +16,7 @@ from statistics import NormalDist
 
 import numpy as np
 
-from tondo.app.control.specs import AbortSpec, RolloutSpec
+from tondo.app.catalog.specs import AbortSpec, RolloutSpec
 from tondo.serving.arms.evidence import Tally
 from tondo.serving.arms.split import CANARY, CURRENT, SHADOW, Split
 from tondo.training.package.arrays import Floats

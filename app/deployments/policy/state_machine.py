@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from tondo.app.control.progress import (
+from tondo.app.catalog.deployment_status import (
     DEGRADED,
     INCONCLUSIVE,
     PENDING,
@@ -33,8 +33,8 @@ from tondo.app.control.progress import (
     Verdict,
     enter,
 )
+from tondo.app.catalog.specs import RolloutSpec
 from tondo.app.control.retries import backoff
-from tondo.app.control.specs import RolloutSpec
 from tondo.app.deployments.policy import rollout_hints as hints
 from tondo.app.deployments.policy.rollout import Decision, Next, Stage, Stop, decide, stage_at
 from tondo.app.errors import Conflict

@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 import orjson
 
-from tondo.app.control.progress import progress_of
-from tondo.app.control.specs import DeploymentSpec, RolloutSpec
+from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.deployments.policy.rollout import errors_are_larger
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.monitoring.service.live_quality import Period, known_outcomes, logs_of

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tondo.app.control.progress import Progress, progress_of
-from tondo.app.control.specs import DeploymentSpec, RolloutSpec
+from tondo.app.catalog.deployment_status import Progress, progress_of
+from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.deployments.policy.rollout import stages
 from tondo.app.deployments.service.rollout_outcomes import compare_outcomes, latest_comparison
 from tondo.app.errors import BadInput

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tondo.app.control.progress import Candidate, Verdict
+from tondo.app.catalog.deployment_status import Candidate, Verdict
 from tondo.app.errors import (
     Conflict,
     DamagedData,

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.chains import chains_in
-from tondo.app.control.ownership import OwnershipHistory
+from tondo.app.catalog.chains import chains_in
+from tondo.app.catalog.ownership import OwnershipHistory
 from tondo.app.platform.compose import Platform
 from tondo.features.durations import SECOND
 from tondo.serving.arms.split import model_of

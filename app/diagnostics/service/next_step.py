@@ -12,9 +12,9 @@ import pyarrow.parquet as pq
 
 from tondo.app.access.hints import can_follow
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.resources import Resource
-from tondo.app.control.specs import CHAMPION, DeploymentSpec
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.online import not_online
 from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import NotFound

@@ -10,10 +10,10 @@ from functools import cache, cached_property, partial
 from typing import Any, NamedTuple
 
 from tondo.app.alerts.service.book import AlertBook
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.chains import chains_in
-from tondo.app.control.resources import Resource
-from tondo.app.control.specs import ProjectSpec
+from tondo.app.catalog.chains import chains_in
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.specs import ProjectSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.deployments.policy.checks import projects_in, served_models, services_of
 from tondo.app.deployments.policy.serving_health import (
     UNSERVED,

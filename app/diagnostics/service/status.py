@@ -10,8 +10,8 @@ from threading import Thread
 from typing import Any, TypeVar
 
 from tondo.app.alerts.service.service_health import running_services
+from tondo.app.catalog.resources import Stored
 from tondo.app.cluster.service.processes import memory_of, processes_of
-from tondo.app.control.resources import Stored
 from tondo.app.deployments.policy.checks import deployed_models, services_of
 from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.diagnostics.service.next_step import views_to_materialize

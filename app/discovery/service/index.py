@@ -15,7 +15,7 @@ from typing import Any
 
 import orjson
 
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 from tondo.app.discovery.policy.words import SearchText, words_in
 from tondo.app.discovery.service.lineage import reads_of
 from tondo.app.discovery.service.rows import UNKNOWN, rows_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tondo.app.control.feature_text import written
+from tondo.app.catalog.feature_text import written
 from tondo.app.errors import TondoError
 from tondo.features.aggregations import Aggregation
 from tondo.features.definitions import FeatureView, RequestView

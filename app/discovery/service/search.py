@@ -8,11 +8,11 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.definitions import definitions_in, views_in
-from tondo.app.control.dependents import needs_of
-from tondo.app.control.progress import progress_of
-from tondo.app.control.resources import Resource, of_definition
+from tondo.app.catalog.definitions import definitions_in, views_in
+from tondo.app.catalog.dependents import needs_of
+from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.resources import Resource, of_definition
+from tondo.app.catalog.store import Catalog
 from tondo.app.discovery.policy.words import SearchText, meant
 from tondo.app.discovery.service.index import FeatureIndex, Filters
 from tondo.app.platform.compose import Platform

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from tondo.app.control.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
 from tondo.app.data.service.origins import Origin, marked_origins
 from tondo.app.errors import TondoError
 from tondo.app.platform.compose import Platform

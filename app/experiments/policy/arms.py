@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from tondo.app.control.progress import Candidate
-from tondo.app.control.resources import Condition, Resource, Status, Stored
-from tondo.app.control.specs import DeploymentSpec, ExperimentSpec
+from tondo.app.catalog.deployment_status import Candidate
+from tondo.app.catalog.resources import Condition, Resource, Status, Stored
+from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.deployments.policy.rollout import breach
 from tondo.features.fingerprint import fingerprint_of
 from tondo.serving.arms.evidence import Tally

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from tondo.app.control.specs import ExperimentSpec, MetricSpec
+from tondo.app.catalog.specs import ExperimentSpec, MetricSpec
 from tondo.app.experiments.policy.statistics import (
     Effect,
     Ints,

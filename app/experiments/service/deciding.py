@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
+from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.control.service import apply_arguments
-from tondo.app.control.specs import ExperimentSpec
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.experiments.policy.arms import course_in

@@ -11,7 +11,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.control.specs import OF_MODEL, QUALITY, MetricSpec
+from tondo.app.catalog.specs import OF_MODEL, QUALITY, MetricSpec
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Floats, Ints, unit_means
 from tondo.app.experiments.service.exposures import Exposures, unit_keys

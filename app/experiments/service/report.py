@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.control.specs import MetricSpec
+from tondo.app.catalog.specs import MetricSpec
 from tondo.app.data.service.served_log import spine_of
 from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Ints, sample_ratio, shared_alpha
 from tondo.app.experiments.service.comparing import (

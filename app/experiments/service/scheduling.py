@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from tondo.app.catalog.deployment_status import Candidate, Progress, Replica, Verdict, progress_of
+from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.specs import ArmSpec, DeploymentSpec, ExperimentSpec, reference_of
+from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.world import World
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.progress import Candidate, Progress, Replica, Verdict, progress_of
-from tondo.app.control.resources import Stored
-from tondo.app.control.specs import ArmSpec, DeploymentSpec, ExperimentSpec, reference_of
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.experiments.policy.arms import (

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from tondo.app.control.specs import OF_LOG, ExperimentSpec, MetricSpec
+from tondo.app.catalog.specs import OF_LOG, ExperimentSpec, MetricSpec
 from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, NotFound

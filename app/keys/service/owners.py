@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.ownership import SERVED_KINDS, projects_by_subject
+from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.operations.permissions import refuse_without
 from tondo.app.platform.compose import Platform

@@ -11,7 +11,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.app.control.names import TABLE
+from tondo.app.catalog.names import TABLE
 from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.large_work import join_with, runner_for
 from tondo.app.data.service.load_lock import load_lock

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.access.signing import own_key, read_key
-from tondo.app.control.runs import held_by, is_open
+from tondo.app.catalog.run_status import held_by, is_open
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.models.service.bundle import Bundle, is_bundle, open_bundle, write_bundle
 from tondo.app.models.service.versions import find_version

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any
 
-from tondo.app.control.runs import OPEN
-from tondo.app.control.specs import SPECS, DeploymentSpec
+from tondo.app.catalog.run_status import OPEN
+from tondo.app.catalog.specs import SPECS, DeploymentSpec
 from tondo.app.data.service.served_log import may_have_answered
 from tondo.app.platform.client import control, controlled_gallery, whoami
 from tondo.app.platform.compose import Platform

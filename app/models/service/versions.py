@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from tondo.app.control.production import held
+from tondo.app.catalog.production import held
+from tondo.app.catalog.run_status import is_open
+from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.replacement import replacement_warning
-from tondo.app.control.runs import is_open
-from tondo.app.control.specs import CHAMPION
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from tondo.app.control.catalog import Delete, Put
-from tondo.app.control.resources import Resource, Stored, make
-from tondo.app.control.specs import CHAMPION, DeploymentSpec
+from tondo.app.catalog.resources import Resource, Stored, make
+from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
+from tondo.app.catalog.store import Delete, Put
 
 _LABELS = {"made-by": "platform"}
 _SUFFIX = ".served"

@@ -11,9 +11,9 @@ from typing import Any
 import orjson
 
 from tondo.app.alerts.policy.findings import failure_of
-from tondo.app.control.documents import status_data
-from tondo.app.control.resources import Condition, Status
-from tondo.app.control.specs import MonitorSpec
+from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.resources import Condition, Status
+from tondo.app.catalog.specs import MonitorSpec
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service.drift import DriftResult, because, check_drift, decide_by
 from tondo.app.platform.client import Control, control

@@ -16,9 +16,9 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.control.resources import Stored
-from tondo.app.control.selecting import Home, homes_of, selects
-from tondo.app.control.specs import DRIFT, MonitorSpec, RuleSpec
+from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.selecting import Home, homes_of, selects
+from tondo.app.catalog.specs import DRIFT, MonitorSpec, RuleSpec
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.monitoring.policy.default_monitors import is_own
 from tondo.app.monitoring.policy.retraining import (

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
-from tondo.app.control.production import held
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.production import held
+from tondo.app.catalog.resources import Resource
 from tondo.app.deployments.policy.checks import deployed_models, projects_in
 from tondo.app.models.service.versions import find_version
 from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score

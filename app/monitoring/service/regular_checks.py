@@ -8,7 +8,7 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.control.catalog import Catalog
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.retries import backoff
 from tondo.app.deployments.policy.checks import served_models, services_of
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change

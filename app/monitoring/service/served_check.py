@@ -10,7 +10,7 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.app.control.progress import Verdict
+from tondo.app.catalog.deployment_status import Verdict
 from tondo.app.data.service import served_log
 from tondo.app.data.service.online import land
 from tondo.app.deployments.service.explaining import FamilyFilter, logged_row

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.production import in_production
-from tondo.app.control.progress import progress_of
-from tondo.app.control.resources import Resource, Stored
-from tondo.app.control.specs import DeploymentSpec
+from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.production import in_production
+from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.specs import DeploymentSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.monitoring.policy.default_monitors import default_name, is_own
 from tondo.training.gallery import Gallery, ModelVersion

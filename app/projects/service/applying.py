@@ -8,15 +8,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tondo.app.control.definitions import library_of, with_current_parts
-from tondo.app.control.differences import changed_fields
-from tondo.app.control.history import earlier
-from tondo.app.control.names import with_own_names
+from tondo.app.catalog.definitions import library_of, with_current_parts
+from tondo.app.catalog.differences import changed_fields
+from tondo.app.catalog.history import earlier
+from tondo.app.catalog.names import with_own_names
+from tondo.app.catalog.resources import Resource, of_definition
+from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.others_changes import plan_in
-from tondo.app.control.resources import Resource, of_definition
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.unit_warnings import UnitCheck
-from tondo.app.control.visibility import Visibility
 from tondo.app.errors import Conflict
 from tondo.app.platform.change_record import PLATFORM, failure_on_record
 from tondo.app.platform.client import Control, control, whoami

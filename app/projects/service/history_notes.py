@@ -7,11 +7,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.specs import reference_of
+from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.plan import CREATE, MEANING
 from tondo.app.control.replacement import replacement_warning
-from tondo.app.control.resources import Resource
-from tondo.app.control.specs import reference_of
-from tondo.app.control.visibility import Visibility
 from tondo.app.errors import NotFound
 from tondo.app.platform.compose import Platform
 from tondo.features.definitions import FeatureView, Source

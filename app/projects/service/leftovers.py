@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from pathlib import Path
 
-from tondo.app.control.resources import Resource
-from tondo.app.control.visibility import Visibility
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.visibility import Visibility
 from tondo.app.platform.compose import Platform
 
 

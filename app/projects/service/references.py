@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from fnmatch import fnmatchcase
 
-from tondo.app.control.dependents import NAMED, named_in, naming_field
-from tondo.app.control.resources import Resource
-from tondo.app.control.selecting import is_pattern
-from tondo.app.control.version_facts import metrics_in
+from tondo.app.catalog.dependents import NAMED, named_in, naming_field
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.selecting import is_pattern
+from tondo.app.catalog.version_facts import metrics_in
 from tondo.app.errors import BadInput
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.service.loading.source_lines import location_prefix

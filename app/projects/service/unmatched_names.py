@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from functools import cached_property
 
-from tondo.app.control.conditions import evaluate
-from tondo.app.control.definitions import library_of
-from tondo.app.control.resources import Resource
-from tondo.app.control.selecting import homes_of
-from tondo.app.control.specs import ProjectSpec
-from tondo.app.control.version_facts import example_facts, metrics_in, threshold_warnings
-from tondo.app.control.visibility import Visibility
+from tondo.app.catalog.conditions import evaluate
+from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.selecting import homes_of
+from tondo.app.catalog.specs import ProjectSpec
+from tondo.app.catalog.version_facts import example_facts, metrics_in, threshold_warnings
+from tondo.app.catalog.visibility import Visibility
 from tondo.app.deployments.policy.checks import deployed_models, plan_of, services_of
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.platform.compose import Platform

@@ -6,8 +6,8 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from tondo.app.control.resources import Resource
-from tondo.app.control.specs import QuotaSpec
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.quotas.policy.usage import quotas_of
 from tondo.features.durations import DAY, MINUTE, SECOND
 

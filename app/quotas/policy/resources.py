@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 from tondo.app.errors import QuotaTooSmall
 from tondo.app.monitoring.policy.default_monitors import is_own
 from tondo.app.quotas.policy.usage import quotas_of

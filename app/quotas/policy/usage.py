@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any
 
-from tondo.app.control.resources import Resource, Stored
-from tondo.app.control.specs import QuotaSpec
+from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.specs import QuotaSpec
 from tondo.features.durations import DAY, HOUR, SECOND
 
 WINDOW = 30 * DAY

@@ -14,9 +14,9 @@ from typing import Any
 
 import orjson
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.chains import homes_of_logs
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.chains import homes_of_logs
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.store import Catalog
 from tondo.app.platform.compose import Platform
 from tondo.app.quotas.policy.data import GB, DataUsage, data_quotas_of
 from tondo.app.quotas.service.footprints import Footprints

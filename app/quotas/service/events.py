@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 
-from tondo.app.control.catalog import Catalog
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import QuotaUsedUp, TondoError, Unavailable
 from tondo.app.platform.compose import Platform
 from tondo.app.quotas.policy.data import (

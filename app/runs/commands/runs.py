@@ -102,7 +102,7 @@ def follow(run: Run, output: OutputOption = Output.table) -> None:
 @app.command()
 def cancel(run: Run, output: OutputOption = Output.table) -> None:
     """Cancel a run, so that it registers no version."""
-    from tondo.app.control.runs import OPEN
+    from tondo.app.catalog.run_status import OPEN
 
     current = here().run(run)
     name = current["run"]

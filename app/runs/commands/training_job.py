@@ -9,7 +9,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.control.names import STORED
+from tondo.app.catalog.names import STORED
 from tondo.app.errors import TondoError
 from tondo.app.platform.compose import open_platform
 from tondo.app.runs.commands.training import train_text

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from tondo.app.control.names import TABLE
+from tondo.app.catalog.names import TABLE
 from tondo.app.errors import NotFound
 from tondo.app.platform.cluster import in_ray_job
 from tondo.app.platform.compose import Platform

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
-from tondo.app.control.runs import SUCCEEDED
+from tondo.app.catalog.run_status import SUCCEEDED
 from tondo.app.errors import BadInput
 from tondo.app.models.service.versions import main_metrics
 from tondo.app.platform.compose import Platform

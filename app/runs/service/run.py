@@ -10,10 +10,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tondo.app.control.feature_text import written
-from tondo.app.control.production import in_production
-from tondo.app.control.replacement import replacement_warning
-from tondo.app.control.runs import (
+from tondo.app.catalog.feature_text import written
+from tondo.app.catalog.production import in_production
+from tondo.app.catalog.run_status import (
     CANCELLED,
     FAILED,
     RUNNING,
@@ -22,7 +21,8 @@ from tondo.app.control.runs import (
     failure_detail,
     run_status,
 )
-from tondo.app.control.specs import CHAMPION
+from tondo.app.catalog.specs import CHAMPION
+from tondo.app.control.replacement import replacement_warning
 from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.online import not_online
 from tondo.app.errors import NotFound, TondoError

@@ -9,10 +9,9 @@ from dataclasses import asdict, replace
 from itertools import islice
 from typing import Any
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.documents import document_of, status_data
-from tondo.app.control.resources import Resource, Status, Stored
-from tondo.app.control.runs import (
+from tondo.app.catalog.documents import document_of, status_data
+from tondo.app.catalog.resources import Resource, Status, Stored
+from tondo.app.catalog.run_status import (
     CANCELLED,
     FAILED,
     LOST,
@@ -22,6 +21,7 @@ from tondo.app.control.runs import (
     ended,
     message_of,
 )
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.models.service.versions import find_version, main_metrics
 from tondo.app.platform import jobs

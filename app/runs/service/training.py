@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.access.roles import Identity, caller
-from tondo.app.control.documents import status_data
-from tondo.app.control.runs import FAILED, PENDING, failure_detail, run_status
+from tondo.app.catalog.documents import status_data
+from tondo.app.catalog.run_status import FAILED, PENDING, failure_detail, run_status
 from tondo.app.errors import (
     AppError,
     BadInput,

@@ -8,10 +8,10 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.resources import Resource, Status, Stored
-from tondo.app.control.runs import OPEN, PENDING, SUCCEEDED, UNCHANGED
-from tondo.app.control.specs import QuotaSpec
+from tondo.app.catalog.resources import Resource, Status, Stored
+from tondo.app.catalog.run_status import OPEN, PENDING, SUCCEEDED, UNCHANGED
+from tondo.app.catalog.specs import QuotaSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import QuotaUsedUp
 from tondo.app.platform import jobs
 from tondo.app.platform.compose import Platform

@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tondo.app.control.progress import CANARY, INCONCLUSIVE, PAUSED, SHADOW, STEADY
-from tondo.app.control.specs import CHAMPION, DeploymentSpec
+from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, PAUSED, SHADOW, STEADY
+from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.data.service.load_remarks import left_out_remarks, rejection_remarks
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.resources.service.waiting import wait_for

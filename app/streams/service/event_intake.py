@@ -11,7 +11,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import Any
 
-from tondo.app.control.resources import Stored
+from tondo.app.catalog.resources import Stored
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.quotas.policy.data import Addition

@@ -11,10 +11,10 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.documents import resource_from
+from tondo.app.catalog.view_versions import Defined
 from tondo.app.cluster.service.loop.plane import stream_actor
-from tondo.app.control.definitions import library_of
-from tondo.app.control.documents import resource_from
-from tondo.app.control.view_versions import Defined
 from tondo.app.errors import Conflict, NotFound, Unavailable
 from tondo.app.platform.client import ActorControl
 from tondo.app.platform.cluster import NAMESPACE

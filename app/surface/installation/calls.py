@@ -91,8 +91,8 @@ class Calls(ABC):
 
     def _load_with_warnings(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
         """The result of ``_load``, and the warnings that only the files reveal."""
-        from tondo.app.control.documents import document_of
-        from tondo.app.control.resources import Stored
+        from tondo.app.catalog.documents import document_of
+        from tondo.app.catalog.resources import Stored
         from tondo.app.projects.service.loading.paths import load_paths
         from tondo.app.surface.installation.arguments import project_paths
 

@@ -132,7 +132,7 @@ class Training(Calls):
 
     def _ended(self, run: Mapping[str, Any]) -> Result:
         """A run with its result on the same level. Raises the reason if it failed."""
-        from tondo.app.control.runs import CANCELLED, FAILED
+        from tondo.app.catalog.run_status import CANCELLED, FAILED
         from tondo.app.platform.job_files import error_of
 
         if error := run.get("error"):
@@ -158,7 +158,7 @@ class Training(Calls):
 
     def follow_run(self, name: str, advance: Advance = no_progress) -> Result:
         """Reports the progress of a run until it ends; returns the run."""
-        from tondo.app.control.runs import OPEN
+        from tondo.app.catalog.run_status import OPEN
 
         while (run := self._look(operations.trainings.show_run, run=name))["phase"] in OPEN:
             if run["progress"]:

@@ -35,11 +35,11 @@ from tondo.app.automation.service.schedules import Schedules
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewSchedules
 from tondo.app.backup.service.standby import Standby, at_home, is_kept
+from tondo.app.catalog.deployment_status import Replica, Slot
+from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.head import haproxy_binary
 from tondo.app.cluster.service.loop.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
 from tondo.app.cluster.service.replica import build_replica
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.progress import Replica, Slot
 from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_due
 from tondo.app.data.service.prediction_table import LakePredictions

@@ -10,6 +10,22 @@ from dataclasses import KW_ONLY, asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from tondo.app.catalog.chains import chain_policies
+from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.deployment_status import (
+    PENDING,
+    VALIDATING,
+    Candidate,
+    Verdict,
+    progress_of,
+    status_of,
+)
+from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
+from tondo.app.catalog.production import held, was_champion
+from tondo.app.catalog.resources import DEFINITIONS, Stored
+from tondo.app.catalog.run_status import is_open
+from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
+from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.policy.reconcile import (
     Action,
     Desired,
@@ -24,24 +40,8 @@ from tondo.app.cluster.policy.reconcile import (
     reconcile,
 )
 from tondo.app.cluster.service.loop.world import MemoryOwn, OwnReplicas, Validator, World
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.chains import chain_policies
 from tondo.app.control.consequences import TableSize
-from tondo.app.control.definitions import library_of
-from tondo.app.control.ownership import SERVED_KINDS, projects_by_subject
-from tondo.app.control.production import held, was_champion
-from tondo.app.control.progress import (
-    PENDING,
-    VALIDATING,
-    Candidate,
-    Verdict,
-    progress_of,
-    status_of,
-)
-from tondo.app.control.resources import DEFINITIONS, Stored
-from tondo.app.control.runs import is_open
 from tondo.app.control.service import ControlService
-from tondo.app.control.specs import DeploymentSpec, ProjectSpec
 from tondo.app.deployments.policy.checks import policies_of, projects_in, served_models
 from tondo.app.deployments.policy.dedicated_replicas import Scales
 from tondo.app.deployments.policy.state_machine import Deployment

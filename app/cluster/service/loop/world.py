@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, replace
 from typing import Protocol
 
-from tondo.app.control.progress import Candidate, Replica, Slot, Verdict
+from tondo.app.catalog.deployment_status import Candidate, Replica, Slot, Verdict
 from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
 from tondo.app.errors import Unavailable
 from tondo.features.sources import Source

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 from tondo.app.errors import DefinitionError
 from tondo.app.projects.service.loading.source_lines import places_of
 from tondo.features.naming import did_you_mean

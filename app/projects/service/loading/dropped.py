@@ -9,7 +9,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Any
 
-from tondo.app.control.resources import DEFINITIONS, Resource
+from tondo.app.catalog.resources import DEFINITIONS, Resource
 from tondo.app.projects.service.loading.unapplied import FAMILY, MOVE_MODEL, Unapplied
 from tondo.features.creations import Creation
 from tondo.features.fingerprint import silent

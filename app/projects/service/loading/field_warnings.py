@@ -9,11 +9,11 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
-from tondo.app.control.bare_numbers import doubtful_numbers
-from tondo.app.control.resources import Resource
-from tondo.app.control.specs import SPECS, readable_spec
-from tondo.app.control.validation import FieldPath, misread_values
-from tondo.app.control.yaml_places import Document, read_documents
+from tondo.app.catalog.bare_numbers import doubtful_numbers
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.specs import SPECS, readable_spec
+from tondo.app.catalog.validation import FieldPath, misread_values
+from tondo.app.catalog.yaml_places import Document, read_documents
 from tondo.app.projects.service.loading.source_lines import YAML
 
 _EFFECTS_OF_BLANK = {

@@ -7,8 +7,8 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING
 
-from tondo.app.control.definitions import library_of
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.definitions import library_of
+from tondo.app.catalog.resources import Resource
 from tondo.app.errors import TondoError
 from tondo.features.facts import ARRIVED
 from tondo.features.library import Library

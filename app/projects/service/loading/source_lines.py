@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tondo.app.control.resources import Resource
-from tondo.app.control.yaml_places import read_documents
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.yaml_places import read_documents
 from tondo.app.errors import BadInput, DefinitionError, TondoError
 from tondo.features.definitions import Definition
 

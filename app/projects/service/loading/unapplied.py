@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 
-from tondo.app.control.resources import DEFINITIONS
-from tondo.app.control.yaml_places import read_documents
+from tondo.app.catalog.resources import DEFINITIONS
+from tondo.app.catalog.yaml_places import read_documents
 from tondo.app.errors import BadInput
 from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnings
 from tondo.app.projects.service.loading.source_lines import YAML

@@ -6,7 +6,7 @@ import ast
 from collections.abc import Iterator
 from pathlib import Path
 
-from tondo.app.control.resources import DEFINITIONS
+from tondo.app.catalog.resources import DEFINITIONS
 
 _MODIFIERS = frozenset({"over", "where", "by", "fill_null", "cast", "clip", "otherwise"})
 _MUTATORS = frozenset({"append", "extend", "insert", "pop", "remove", "setdefault", "update"})

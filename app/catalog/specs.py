@@ -23,10 +23,10 @@ from pydantic import (
     model_validator,
 )
 
-from tondo.app.control.conditions import check
-from tondo.app.control.cron import check_cron, check_zone
-from tondo.app.control.validation import Refused, validated
-from tondo.app.control.version_facts import CHOICES, example_facts, names_in
+from tondo.app.catalog.conditions import check
+from tondo.app.catalog.cron import check_cron, check_zone
+from tondo.app.catalog.validation import Refused, validated
+from tondo.app.catalog.version_facts import CHOICES, example_facts, names_in
 from tondo.app.errors import BadInput
 from tondo.app.times import read_length, read_moment, written
 from tondo.features.durations import DAY, days, duration, hours, minutes

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from tondo.app.control.chains import is_part_of
-from tondo.app.control.definitions import members_of
-from tondo.app.control.resources import Resource
-from tondo.app.control.selecting import is_pattern
-from tondo.app.control.specs import DRIFT
+from tondo.app.catalog.chains import is_part_of
+from tondo.app.catalog.definitions import members_of
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.selecting import is_pattern
+from tondo.app.catalog.specs import DRIFT
 from tondo.app.deployments.policy.checks import falls_back_on
 from tondo.app.experiments.policy.arms import tries
 from tondo.app.monitoring.policy.default_monitors import is_own

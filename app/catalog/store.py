@@ -12,9 +12,9 @@ from typing import Any
 
 import orjson
 
-from tondo.app.control.documents import resource_data, resource_from, status_data, status_from
-from tondo.app.control.event_chain import CONTENT, Verified, append, digest, upgrade, verify
-from tondo.app.control.resources import Resource, Status, Stored, is_same_elsewhere
+from tondo.app.catalog.documents import resource_data, resource_from, status_data, status_from
+from tondo.app.catalog.event_chain import CONTENT, Verified, append, digest, upgrade, verify
+from tondo.app.catalog.resources import Resource, Status, Stored, is_same_elsewhere
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.clock import Clock
 from tondo.features.naming import did_you_mean

@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from math import inf
 from typing import NamedTuple
 
-from tondo.app.control.catalog import Catalog, Event
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.store import Catalog, Event
 
 SERVED_KINDS = ("Chain", "Deployment", "FeatureService", "Source")
 """The kinds of resources that clients call by name."""

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.progress import progress_of
-from tondo.app.control.runs import held_by
-from tondo.app.control.specs import CHAMPION, DeploymentSpec
+from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.run_status import held_by
+from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
+from tondo.app.catalog.store import Catalog
 from tondo.training.gallery import Gallery, ModelVersion
 
 

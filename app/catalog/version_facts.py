@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from itertools import pairwise
 from typing import Any, Literal, get_args
 
-from tondo.app.control.conditions import evaluate
+from tondo.app.catalog.conditions import evaluate
 from tondo.features.durations import DAY
 from tondo.training.gallery import Metric, ModelVersion
 

@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import Any
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.control.namespaces import (
+from tondo.app.catalog.namespaces import (
     GLOBAL_KINDS,
     LAYER,
     MODEL,
@@ -29,10 +29,10 @@ from tondo.app.control.namespaces import (
     space_of,
     without_prefix,
 )
-from tondo.app.control.resources import Resource
-from tondo.app.control.selecting import is_pattern
-from tondo.app.control.specs import DRIFT
-from tondo.app.control.visibility import Visibility
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.selecting import is_pattern
+from tondo.app.catalog.specs import DRIFT
+from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.features.definitions import (
     Entity,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tondo.app.control.resources import Resource
-from tondo.app.control.specs import ProjectSpec, Slo
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.specs import ProjectSpec, Slo
 
 
 def with_default_slo(desired: Resource, applied: Resource | None) -> Resource:

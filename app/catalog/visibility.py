@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Sequence
 from fnmatch import fnmatchcase
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 from tondo.features.naming import short_name
 
 

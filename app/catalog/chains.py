@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from tondo.app.control.resources import Resource
-from tondo.app.control.specs import DeploymentSpec
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.deployments.policy.checks import projects_in, served_models
 from tondo.app.errors import DefinitionError
 from tondo.features.durations import MILLISECOND

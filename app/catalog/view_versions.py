@@ -11,9 +11,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from tondo.app.control.catalog import Catalog
-from tondo.app.control.progress import progress_of
-from tondo.app.control.resources import Resource, Stored
+from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
 from tondo.app.experiments.policy.arms import course_of, has_stopped
 from tondo.features.definitions import FeatureService, FeatureView, RequestView

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
-from tondo.app.control.resources import Condition, Status
+from tondo.app.catalog.resources import Condition, Status
 from tondo.app.deployments.policy.dedicated_replicas import APART
 
 PENDING, VALIDATING, STAGING, STEADY = "Pending", "Validating", "Staging", "Steady"

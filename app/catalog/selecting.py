@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from tondo.app.control.resources import Resource
-from tondo.app.control.specs import RuleSpec
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.specs import RuleSpec
 
 
 @dataclass(frozen=True, slots=True)

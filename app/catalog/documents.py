@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from tondo.app.control.resources import API_VERSION, Condition, Resource, Status, Stored
+from tondo.app.catalog.resources import API_VERSION, Condition, Resource, Status, Stored
 from tondo.app.times import written as iso_time
 
 Data = dict[str, Any]

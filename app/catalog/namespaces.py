@@ -9,8 +9,8 @@ from functools import cache
 from itertools import count
 
 from tondo.app.access.roles import Role
-from tondo.app.control.resources import Resource
-from tondo.app.control.visibility import Visibility
+from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.visibility import Visibility
 
 LAYER, MODEL, STREAM, TABLE, VIEW = "layer", "model", "stream", "table", "view"
 """Namespaces besides the kinds of resources. ``MODEL`` has the public names in URLs."""

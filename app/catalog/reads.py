@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Collection, Iterator
 from typing import Any
 
-from tondo.app.control.resources import Resource
+from tondo.app.catalog.resources import Resource
 from tondo.features.definitions import FeatureService, FeatureView, ViewRole
 from tondo.features.sources import Source
 from tondo.features.stream.topics.place import addresses

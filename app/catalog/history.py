@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from tondo.app.control.catalog import Catalog, Event
-from tondo.app.control.differences import differences
-from tondo.app.control.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.differences import differences
+from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.store import Catalog, Event
 from tondo.app.errors import NotFound
 from tondo.app.times import written
 

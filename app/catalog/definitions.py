@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
-from tondo.app.control.resources import DEFINITIONS, Resource, of_definition
+from tondo.app.catalog.resources import DEFINITIONS, Resource, of_definition
 from tondo.app.errors import Conflict
 from tondo.features.definitions import (
     Definition,
