@@ -26,8 +26,8 @@ from typing import Any
 import orjson
 
 from tondo.app import errors
+from tondo.app.control.client import ControlledGallery, control
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
-from tondo.app.platform.client import ControlledGallery, control
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.training.gallery import Gallery, Lineage, ModelVersion
 

@@ -8,8 +8,8 @@ from functools import cached_property
 
 from tondo.app.catalog.dependents import needs_of
 from tondo.app.catalog.resources import Resource
-from tondo.app.control.source_changes import reinterpretations
-from tondo.app.control.topic_warnings import topic_warnings
+from tondo.app.control.warnings.source_changes import reinterpretations
+from tondo.app.control.warnings.topics import topic_warnings
 from tondo.features.definitions import Entity, FeatureView, Source
 from tondo.features.durations import duration
 from tondo.features.expecting import Expect

@@ -16,9 +16,9 @@ from tondo.app.catalog.resources import Resource, Stored
 from tondo.app.catalog.store import Delete, Put
 from tondo.app.catalog.visibility import Visibility, list_dependents
 from tondo.app.control.consequences import Consequences, TableSize
-from tondo.app.control.feature_warnings import feature_warnings
-from tondo.app.control.replaced_sources import retention_warnings, successor_warnings
-from tondo.app.control.unit_warnings import UnitCheck
+from tondo.app.control.warnings.features import feature_warnings
+from tondo.app.control.warnings.replaced_sources import retention_warnings, successor_warnings
+from tondo.app.control.warnings.units import UnitCheck
 from tondo.app.deployments.policy.checks import (
     check_experiments,
     check_fallbacks,

@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.app.catalog.resources import make
+from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
 from tondo.app.demo.learn import Trained, trained
 from tondo.app.demo.online import wait_until_served
@@ -27,7 +28,6 @@ from tondo.app.demo.stage import (
 from tondo.app.demo.traffic import Background, Tally, open_model
 from tondo.app.monitoring.policy.retraining import Retrain
 from tondo.app.monitoring.service.drift import because, check_drift, decide_by
-from tondo.app.platform.client import control
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training import submit
 from tondo.app.times import read_moment, written

@@ -19,7 +19,8 @@ from tondo.app.catalog.namespaces import GLOBAL_KINDS
 from tondo.app.catalog.reads import addresses_read, is_within
 from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored, read_document
 from tondo.app.catalog.visibility import Visibility, list_dependents
-from tondo.app.control.replaced_sources import retention_warnings
+from tondo.app.control.client import control, whoami
+from tondo.app.control.warnings.replaced_sources import retention_warnings
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.experiments.policy.arms import has_stopped
 from tondo.app.operations.declaring import Scope, operation
@@ -27,7 +28,6 @@ from tondo.app.operations.permissions import Data, refuse_without, visible, with
 from tondo.app.operations.project_quotas import limited_projects
 from tondo.app.operations.reach import Reach, role_for
 from tondo.app.operations.subjects import families_in, home_of
-from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.projects.service.applying import (
     PlannedChange,

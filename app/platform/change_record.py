@@ -22,6 +22,7 @@ from uuid import uuid4
 
 import orjson
 
+from tondo.app.control.client import whoami
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.platform.changes import (
     ACCESS,
@@ -36,7 +37,6 @@ from tondo.app.platform.changes import (
     outcome_of,
     reason_for,
 )
-from tondo.app.platform.client import whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.refusal_limits import RefusalLimits, request_action
 from tondo.app.platform.work import Desk

@@ -10,8 +10,8 @@ import tondo as python_api
 from tests.conftest import Tondo
 from tondo.app.audit.service.log import changes
 from tondo.app.backup.service.restoring import backup_places
+from tondo.app.control.client import whoami
 from tondo.app.errors import BadInput
-from tondo.app.platform.client import whoami
 from tondo.app.platform.compose import Platform, open_platform
 
 

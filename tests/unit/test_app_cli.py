@@ -17,7 +17,7 @@ from tests.conftest import ROOT, Tondo
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Status
 from tondo.app.catalog.run_status import run_status
-from tondo.app.platform.client import control
+from tondo.app.control.client import control
 from tondo.app.platform.compose import open_platform
 
 GROUPS = ([], ["features"], ["models"], ["keys"])

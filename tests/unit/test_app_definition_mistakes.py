@@ -14,8 +14,8 @@ import pytest
 import tondo.features as f
 from tests.unit.test_features_durations import SCHEMA, SOURCE, view
 from tondo.app.catalog.resources import of_definition
-from tondo.app.control.dead_conditions import can_hold
-from tondo.app.control.feature_warnings import feature_warnings
+from tondo.app.control.warnings.dead_conditions import can_hold
+from tondo.app.control.warnings.features import feature_warnings
 from tondo.features.errors import DefinitionError
 
 N, K, HOUR = f.col("n"), f.col("k"), f.col("at").hour()

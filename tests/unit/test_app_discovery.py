@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from tests.learnable_flights import flights_library
+from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
 from tondo.app.discovery.policy.words import SearchText, meant
 from tondo.app.discovery.service.describe import describe
 from tondo.app.discovery.service.index import Filters
 from tondo.app.discovery.service.search import Discovery, applied_features, features_in
 from tondo.app.errors import NotFound
-from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.projects.service.loading.paths import load_path

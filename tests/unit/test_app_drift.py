@@ -15,6 +15,7 @@ from tests.unit.conftest import create_table, times
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Status, Stored, make
 from tondo.app.catalog.specs import MonitorSpec, RuleSpec
+from tondo.app.control.client import control, whoami
 from tondo.app.control.service import apply_arguments
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
@@ -38,7 +39,6 @@ from tondo.app.monitoring.service.drift import (
 from tondo.app.monitoring.service.freshness import Freshness
 from tondo.app.monitoring.service.input_ledger import Seen
 from tondo.app.monitoring.service.segments import reference_rows
-from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.settings import load_settings
 from tondo.app.projects.service.loading.paths import load_path

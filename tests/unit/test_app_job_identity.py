@@ -26,10 +26,10 @@ from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.store import Put
+from tondo.app.control.client import whoami
 from tondo.app.control.service import ControlService
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
 from tondo.app.platform.change_record import recorded_changes
-from tondo.app.platform.client import whoami
 from tondo.app.platform.cluster import Cluster, write_cluster
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.jobs import open_user_jobs

@@ -13,9 +13,9 @@ import pytest
 from tests.released_home import unpacked
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.run_status import run_status
+from tondo.app.control.client import control
 from tondo.app.control.consequences import TableSize
 from tondo.app.errors import Cancelled
-from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.platform.job_files import read_error
 from tondo.app.runs.service.model_files import model_file

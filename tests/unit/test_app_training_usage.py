@@ -18,8 +18,8 @@ from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.catalog.store import Put
+from tondo.app.control.client import control
 from tondo.app.errors import Conflict
-from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.quotas.policy.usage import Used, spent
 from tondo.app.runs.service.compute_usage import USAGE_FILE, metered, saved_usage, unrecorded_usage

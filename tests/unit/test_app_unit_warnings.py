@@ -19,7 +19,7 @@ from tests.unit.test_features_durations import (
 )
 from tondo.app.catalog.resources import Resource, Stored, of_definition
 from tondo.app.control.plan import MEANING, plan
-from tondo.app.control.unit_warnings import UnitCheck, bare_number_warnings
+from tondo.app.control.warnings.units import UnitCheck, bare_number_warnings
 from tondo.features.language.expressions import Lit
 
 OLD_WEEK = Lit(WEEK_US, "int")

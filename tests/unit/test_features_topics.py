@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from tests.memory_topic import AT, CORRECTED, SOURCE, FailingLog, Pipeline
 from tondo.app.catalog.reads import addresses_read, is_within
 from tondo.app.catalog.resources import of_definition
-from tondo.app.control.topic_warnings import topic_warnings
+from tondo.app.control.warnings.topics import topic_warnings
 from tondo.features import DefinitionError, Entity, FeatureView, Source, col, count, days, last
 from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.stream.screen import POSITIONS

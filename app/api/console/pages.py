@@ -25,7 +25,7 @@ from tondo.app.catalog.deployment_status import progress_of
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.history import history_of
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
-from tondo.app.control.replacement import replacement_warning
+from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.diagnostics.service.service_levels import ModelLevels, measured, unhealthy
 from tondo.app.errors import BadInput, NotFound, TondoError

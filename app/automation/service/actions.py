@@ -19,8 +19,8 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.run_status import held_by
 from tondo.app.catalog.specs import CHAMPION, reference_of
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.replacement import replacement_warning
 from tondo.app.control.service import ControlService, apply_arguments
+from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.clock import Clock

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from tondo.app.control.client import whoami
 from tondo.app.data.service.ingest import typed_value
 from tondo.app.erasure.service import places
 from tondo.app.erasure.service.audit import failures_recorded
@@ -28,7 +29,6 @@ from tondo.app.erasure.service.survey import Survey, longer_keys, rows_outside, 
 from tondo.app.errors import BadInput
 from tondo.app.platform.change_record import PLATFORM, on_record
 from tondo.app.platform.changes import FAILED
-from tondo.app.platform.client import whoami
 from tondo.app.platform.compose import Platform
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean

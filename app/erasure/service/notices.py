@@ -6,8 +6,8 @@ import zlib
 
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.book import AlertBook
+from tondo.app.control.client import control, whoami
 from tondo.app.erasure.service.scope import Scope
-from tondo.app.platform.client import control, whoami
 
 
 def notify_projects(scope: Scope, erasure: str) -> None:

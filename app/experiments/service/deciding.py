@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from tondo.app.catalog.specs import ExperimentSpec
+from tondo.app.control.client import control, whoami
 from tondo.app.control.service import apply_arguments
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, Conflict, NotFound
@@ -18,7 +19,6 @@ from tondo.app.experiments.service.report import measured, units_by_arm, why_bro
 from tondo.app.experiments.service.study import study_of
 from tondo.app.models.service.versions import move_alias
 from tondo.app.platform import entry_point
-from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_records import clear_record
 from tondo.features.naming import did_you_mean

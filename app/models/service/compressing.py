@@ -9,9 +9,9 @@ from typing import Any
 
 import pyarrow as pa
 
+from tondo.app.control.client import control
 from tondo.app.errors import BadInput
 from tondo.app.models.service.rebuild import RecordedRun, recorded_run, training_again
-from tondo.app.platform.client import control
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.run import Advance, Run

@@ -13,8 +13,8 @@ from typing import Any
 
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import SPECS, DeploymentSpec
+from tondo.app.control.client import control, controlled_gallery, whoami
 from tondo.app.data.service.served_log import may_have_answered
-from tondo.app.platform.client import control, controlled_gallery, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.runs import current_state
 from tondo.app.times import written

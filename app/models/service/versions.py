@@ -13,9 +13,9 @@ import orjson
 from tondo.app.catalog.production import held
 from tondo.app.catalog.run_status import is_open
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.control.replacement import replacement_warning
+from tondo.app.control.client import control, whoami
+from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
-from tondo.app.platform.client import control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.costs import prediction_costs
 from tondo.app.runs.service.run_search import read_condition

@@ -14,9 +14,9 @@ from tondo.app.alerts.policy.findings import failure_of
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Condition, Status
 from tondo.app.catalog.specs import MonitorSpec
+from tondo.app.control.client import Control, control
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service.drift import DriftResult, because, check_drift, decide_by
-from tondo.app.platform.client import Control, control
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_whole
 from tondo.app.runs.service.request import RunRequest, new_run_id

@@ -11,7 +11,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import reference_of
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.plan import CREATE, MEANING
-from tondo.app.control.replacement import replacement_warning
+from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import NotFound
 from tondo.app.platform.compose import Platform
 from tondo.features.definitions import FeatureView, Source

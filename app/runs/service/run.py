@@ -22,11 +22,11 @@ from tondo.app.catalog.run_status import (
     run_status,
 )
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.control.replacement import replacement_warning
+from tondo.app.control.client import Control, controlled_gallery, whoami
+from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.online import not_online
 from tondo.app.errors import NotFound, TondoError
-from tondo.app.platform.client import Control, controlled_gallery, whoami
 from tondo.app.platform.cluster import Cluster, connect
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import write_error, write_progress, write_result

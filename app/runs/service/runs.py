@@ -22,10 +22,10 @@ from tondo.app.catalog.run_status import (
     message_of,
 )
 from tondo.app.catalog.store import Catalog
+from tondo.app.control.client import Control, control, whoami
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.models.service.versions import find_version, main_metrics
 from tondo.app.platform import jobs
-from tondo.app.platform.client import Control, control, whoami
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import latest_progress, read_error, read_result
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage

@@ -10,6 +10,7 @@ from typing import Any
 from tondo.app.access.roles import Identity, caller
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.run_status import FAILED, PENDING, failure_detail, run_status
+from tondo.app.control.client import control, whoami
 from tondo.app.errors import (
     AppError,
     BadInput,
@@ -20,7 +21,6 @@ from tondo.app.errors import (
     Unavailable,
 )
 from tondo.app.platform import jobs
-from tondo.app.platform.client import control, whoami
 from tondo.app.platform.cluster import in_ray_job
 from tondo.app.platform.compose import Platform
 from tondo.app.platform.job_files import latest_progress, read_error, read_result, write_error

@@ -15,8 +15,8 @@ from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.documents import resource_from
 from tondo.app.catalog.view_versions import Defined
 from tondo.app.cluster.service.loop.plane import stream_actor
+from tondo.app.control.client import ActorControl
 from tondo.app.errors import Conflict, NotFound, Unavailable
-from tondo.app.platform.client import ActorControl
 from tondo.app.platform.cluster import NAMESPACE
 from tondo.app.platform.compose import Platform, platform_at
 from tondo.app.platform.settings import lacking_for_nodes

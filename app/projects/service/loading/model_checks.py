@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.version_facts import FRACTION_METRICS
-from tondo.app.control.feature_warnings import feature_problems
-from tondo.app.control.unit_warnings import UnitCheck
+from tondo.app.control.warnings.features import feature_problems
+from tondo.app.control.warnings.units import UnitCheck
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.app.projects.service.training_settings import read_settings

@@ -15,7 +15,7 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.resources import Resource, make, of_definition, read_yaml
-from tondo.app.control.unit_warnings import bare_number_warnings
+from tondo.app.control.warnings.units import bare_number_warnings
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.projects.service.loading import dropped, model_checks, unapplied
 from tondo.app.projects.service.loading.execution import located, run_file

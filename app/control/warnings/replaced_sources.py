@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.control.source_changes import reinterpretations
+from tondo.app.control.warnings.source_changes import reinterpretations
 from tondo.features.definitions import FeatureView, Source
 from tondo.features.durations import FOREVER, duration
 

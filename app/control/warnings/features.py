@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from tondo.app.catalog.resources import Resource
-from tondo.app.control.dead_conditions import CALENDAR_PARTS, dead_conditions
+from tondo.app.control.warnings.dead_conditions import CALENDAR_PARTS, dead_conditions
 from tondo.features.aggregations import Aggregation
 from tondo.features.definitions import Feature, FeatureService, FeatureView, RequestView, Source
 from tondo.features.durations import duration
