@@ -24,11 +24,11 @@ from tondo.app.deployments.commands import predictions, rollouts
 from tondo.app.diagnostics.commands import logs, metrics, slo, top
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
+from tondo.app.installation import entry_point
 from tondo.app.keys import commands as keys
 from tondo.app.llm.commands import gateway
 from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
-from tondo.app.platform import entry_point
 from tondo.app.projects import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init

@@ -148,7 +148,7 @@ MakeDatabase = Callable[[str], "Database"]
 @pytest.fixture
 def make_database(request: pytest.FixtureRequest, tmp_path: Path) -> MakeDatabase:
     """Makes an empty database for a store, of the kind ``sqlite``, ``postgres`` or ``pooled``."""
-    from tondo.app.platform.postgres import PostgresSchema
+    from tondo.app.installation.postgres import PostgresSchema
     from tondo.training.gallery.database_file import SqliteFile
 
     def make(kind: str) -> Database:

@@ -12,11 +12,11 @@ from tondo.app.catalog.resources import make, of_definition
 from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.service.proof import write_proof
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.service.assembly import write_default_config
 from tondo.app.monitoring.service.acting import keep_result
 from tondo.app.monitoring.service.drift import DriftResult
-from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 from tondo.features import Source
 from tondo.features.durations import DAY

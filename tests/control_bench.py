@@ -10,9 +10,9 @@ from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Catalog, Put
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.loop.world import MemoryOwn, MemoryWorld
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.service.served_check import consistency_gate
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.gallery import Lineage, MemoryGallery, Metric, ModelVersion
 

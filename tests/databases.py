@@ -7,8 +7,8 @@ from contextlib import closing
 
 import psycopg
 
-from tondo.app.platform.postgres import PostgresSchema
-from tondo.app.platform.postgres_dialect import spelled
+from tondo.app.installation.postgres import PostgresSchema
+from tondo.app.installation.postgres_dialect import spelled
 from tondo.training.gallery.database import Database
 from tondo.training.gallery.database_file import SqliteFile
 

@@ -17,7 +17,7 @@ from tondo.app.catalog.store import Delete, Put
 from tondo.app.cli import run
 from tondo.app.data.service import statistics
 from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.offline.training_set import build_training_set
 from tondo.features.online.materialize import materialize

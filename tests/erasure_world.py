@@ -15,7 +15,7 @@ from pyiceberg.manifest import MANIFEST_ENTRY_SCHEMAS
 
 from tests.logged import bare, kept
 from tondo.app.data.service.online import get_online
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, last
 from tondo.features import sum as total
 from tondo.features.library import Library

@@ -33,10 +33,10 @@ from tondo.app.catalog.resources import of_definition
 from tondo.app.catalog.store import Put
 from tondo.app.cluster.service.loop.on_ray import build_plane
 from tondo.app.cluster.service.loop.plane import stream_actor
-from tondo.app.platform.cluster import LOOPBACK_ONLY, NAMESPACE, write_cluster
-from tondo.app.platform.cluster import Cluster as Record
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.cluster import LOOPBACK_ONLY, NAMESPACE, write_cluster
+from tondo.app.installation.cluster import Cluster as Record
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
 

@@ -8,8 +8,8 @@ from typing import Any
 from tests.unit.test_app_online_jobs import EVENTS, HISTORY, NOON, ROW, SOURCE, VIEW, nothing, plan
 from tondo.app.data.service.online import get_online, materialize
 from tondo.app.diagnostics.service.doctor import examine
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.offline.lake import source_table
 from tondo.features.testing import ManualClock
 from tondo.features.view_test import events_table

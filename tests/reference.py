@@ -17,8 +17,8 @@ import tondo.features
 import tondo.training
 from tondo.app.api.application import build_app
 from tondo.app.cli import app
-from tondo.app.platform.compose import platform_at
-from tondo.app.platform.settings import CONFIGS
+from tondo.app.installation.compose import platform_at
+from tondo.app.installation.settings import CONFIGS
 
 FOLDER = Path(__file__).resolve().parents[1] / "docs" / "reference"
 MARK = "<!-- The rest of this page is generated: make docs -->\n"

@@ -28,7 +28,7 @@ import orjson
 from tondo.app import errors
 from tondo.app.control.client import ControlledGallery, control
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.training.gallery import Gallery, Lineage, ModelVersion
 
 CLIENTS, OPERATIONS = 5, 300

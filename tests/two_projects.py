@@ -10,7 +10,7 @@ from starlette.testclient import TestClient
 from tests.conftest import Tondo
 from tests.unit.conftest import DEFINITIONS, DEPLOYMENT, MODEL, PROJECT
 from tondo.app.api.application import build_app
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 
 class TwoProjects:

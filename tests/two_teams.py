@@ -15,11 +15,11 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.run_status import RUNNING, record, run_status
 from tondo.app.cli import run
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.llm.service.assembly import open_prompts
 from tondo.app.operations import data, gateway, people
 from tondo.app.operations.declaring import here
 from tondo.app.operations.subjects import families_in, home_of
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.run_folder import at_work, cancelled_by
 from tondo.training.gallery import ModelVersion, to_data
 

@@ -15,13 +15,13 @@ from tondo.app.api.console.rendering import HOME
 from tondo.app.api.console.sessions import Sessions
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.audit.service.log import START, changes_since
+from tondo.app.installation.audit_log.entries import ACCESS, REFUSED
+from tondo.app.installation.compose import Platform
 from tondo.app.operations import people
 from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, visible
 from tondo.app.operations.subjects import homes_in
-from tondo.app.platform.changes import ACCESS, REFUSED
-from tondo.app.platform.compose import Platform
 
 routes = Routes("Administration", people)
 _POLL_S = 0.5

@@ -11,10 +11,10 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.api.problems import in_own_terms
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import Unavailable
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Operation, Scope
 from tondo.app.operations.tools import Run
 from tondo.app.operations.worker import begin
-from tondo.app.platform.compose import Platform
 from tondo.features.extras import how_to_install, is_missing
 
 routes = Routes("Agents")

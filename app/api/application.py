@@ -24,6 +24,7 @@ from tondo.app.api.routing import Routes
 from tondo.app.catalog.store import Catalog
 from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.errors import TondoError
+from tondo.app.installation.compose import Platform
 from tondo.app.operations import (
     diagnostics,
     gateway,
@@ -33,7 +34,6 @@ from tondo.app.operations import (
     running,
     trainings,
 )
-from tondo.app.platform.compose import Platform
 
 _OPEN_PAGES = (f"{HOME}/{page}" for page in ("enter", "live.js", "sign-in"))
 OPEN = frozenset({f"{PREFIX}/v1/sign-on", *_OPEN_PAGES})

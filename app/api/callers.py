@@ -8,8 +8,8 @@ from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
 from tondo.app.access.single_sign_on import SingleSignOn, report_unlisted_groups
 from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.deployments.policy.checks import projects_in
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.submitters import AUTOMATIONS, TOKEN_PREFIX, Delegate, verify_token
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.submitters import AUTOMATIONS, TOKEN_PREFIX, Delegate, verify_token
 from tondo.serving.errors import Unauthorized
 
 LOCAL = Identity("local", {EVERYWHERE: Role.OPERATOR})

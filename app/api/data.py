@@ -12,11 +12,11 @@ from fastapi.responses import FileResponse
 
 from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.work import Desk
 from tondo.app.operations import data, lake, transfer
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.work import Desk
 
 routes = Routes("Data", lake, data, transfer)
 _POLL_S = 0.25

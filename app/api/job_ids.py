@@ -12,8 +12,8 @@ from dataclasses import dataclass
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.jobs.ray_jobs import CHORES, chosen_id
 from tondo.app.operations.permissions import Data
-from tondo.app.platform.jobs import CHORES, chosen_id
 from tondo.app.runs.service.request import job_of
 
 _LIST = "List them: ray job list"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.resources import Stored
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 
 
 def page_of(

@@ -21,9 +21,9 @@ from tondo.app.api.readiness import await_route
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.backup.service.standby import at_home
 from tondo.app.diagnostics.service.status import API
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.home import Home
-from tondo.app.platform.other_nodes import beside
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.home import Home
+from tondo.app.installation.other_nodes import beside
 from tondo.features.clock import Clock
 from tondo.features.ray_internals import listen_on_own_address
 

@@ -19,10 +19,10 @@ from tondo.app.api.console.sessions import COOKIE
 from tondo.app.api.entrance import LARGEST_BODY
 from tondo.app.api.refusals import Refusals
 from tondo.app.errors import AppError, BadInput, NotFound, TondoError, Unavailable
+from tondo.app.installation.audit_log.entries import REFUSED, outcome_of, reason_for
+from tondo.app.installation.audit_log.record import is_recorded
 from tondo.app.operations.permissions import without_names
 from tondo.app.operations.subjects import SUBJECTS
-from tondo.app.platform.change_record import is_recorded
-from tondo.app.platform.changes import REFUSED, outcome_of, reason_for
 from tondo.features.boundary import WrappedError
 from tondo.serving.errors import TooLarge, Unauthorized, WrongMethod
 from tondo.serving.refusals import Refusal

@@ -8,7 +8,7 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.api.recent_metrics import Line, RecentMetrics
 from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.diagnostics.service.dashboards import known_metrics
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 
 
 def visible_lines(

@@ -24,21 +24,21 @@ from tondo.app.api.entrance import REFUSED
 from tondo.app.api.job_ids import Job, JobIds
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import BadInput, TondoError, Unavailable
-from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data, of_caller, refuse_without
-from tondo.app.operations.subjects import families_in
-from tondo.app.platform import jobs
-from tondo.app.platform.change_record import on_record
-from tondo.app.platform.changes import FAILED
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.submitters import (
+from tondo.app.installation.audit_log.entries import FAILED
+from tondo.app.installation.audit_log.record import on_record
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs import ray_jobs
+from tondo.app.installation.jobs.submitters import (
     JOBS_VARIABLE,
     Delegate,
     is_set_by_platform,
     submitter_for,
     variables_for,
 )
+from tondo.app.operations.declaring import Scope
+from tondo.app.operations.permissions import Data, of_caller, refuse_without
+from tondo.app.operations.subjects import families_in
 from tondo.app.runs.service.sent_code import refuse_code
 from tondo.app.runs.service.training_quota import admitting_job
 
@@ -102,11 +102,11 @@ async def send_package(
 @routes.add("POST", "/jobs/", Role.DEVELOPER, Scope.CHOSEN)
 def submit(platform: Installed, who: Caller, request: NewJob, http: Request) -> Response:
     """Starts a job for the ``project`` in its metadata, or the only one that the caller has."""
-    metadata = {k: v for k, v in (request.metadata or {}).items() if k not in jobs.RESERVED}
-    project = _project_for(platform, who, metadata.get(jobs.PROJECT, ""))
-    metadata |= {jobs.PROJECT: project, "by": who.name}
+    metadata = {k: v for k, v in (request.metadata or {}).items() if k not in ray_jobs.RESERVED}
+    project = _project_for(platform, who, metadata.get(ray_jobs.PROJECT, ""))
+    metadata |= {ray_jobs.PROJECT: project, "by": who.name}
     if parent := who.job if isinstance(who, Delegate) else "":
-        metadata[jobs.PARENT] = parent
+        metadata[ray_jobs.PARENT] = parent
     id = request.submission_id or f"raysubmit_{token_hex(8)}"
     attempt = on_record(platform, _KIND, id, "submit", _program(request.entrypoint))
     with attempt, admitting_job(platform, project, parent):  # its lock also keeps the id free
@@ -175,7 +175,7 @@ async def follow(socket: WebSocket, job: str) -> None:
     assert who is not None, "the entrance has not identified the caller"
     try:
         ray_id = (await run_in_threadpool(_ids(platform, who).find, job)).ray_id
-        client = await run_in_threadpool(jobs.client, _cluster(platform))
+        client = await run_in_threadpool(ray_jobs.client, _cluster(platform))
     except TondoError:
         await socket.close(REFUSED)
         return
@@ -224,7 +224,7 @@ def _change(
 
 def _as_chosen(text: str, ray_id: str) -> str:
     """One of Ray's texts with the id that the job's submitter chose."""
-    return text.replace(ray_id, jobs.chosen_id(ray_id))
+    return text.replace(ray_id, ray_jobs.chosen_id(ray_id))
 
 
 def _project_for(platform: Platform, who: Identity, named: str) -> str:
@@ -234,7 +234,7 @@ def _project_for(platform: Platform, who: Identity, named: str) -> str:
     """
     project = named or of_caller(platform, who).project
     if not project and not who.may(Role.OPERATOR, EVERYWHERE):
-        hint = f"""Add --metadata-json '{{"{jobs.PROJECT}": "NAME"}}'."""
+        hint = f"""Add --metadata-json '{{"{ray_jobs.PROJECT}": "NAME"}}'."""
         raise BadInput("the job does not name its project", hint)
     refuse_code(platform, who, project or EVERYWHERE)
     if project:
@@ -260,7 +260,7 @@ def _ids(platform: Platform, who: Identity) -> JobIds:
 def _home(job: Data, families: Mapping[str, str]) -> str:
     """The project of a job; "" for those of the platform and its operators."""
     metadata = job["metadata"] or {}
-    return metadata.get(jobs.PROJECT) or families.get(metadata.get("model", ""), "")
+    return metadata.get(ray_jobs.PROJECT) or families.get(metadata.get("model", ""), "")
 
 
 def _shown(who: Identity, job: Job, name: str) -> Data:
@@ -270,14 +270,14 @@ def _shown(who: Identity, job: Job, name: str) -> Data:
         data["runtime_env"] = {}
     if data["submission_id"] == job.ray_id:  # Ray also finds a job by the id of its driver
         data["submission_id"] = name
-    if parent := (data["metadata"] or {}).get(jobs.PARENT):
-        data["metadata"] = {**data["metadata"], jobs.PARENT: jobs.chosen_id(parent)}
+    if parent := (data["metadata"] or {}).get(ray_jobs.PARENT):
+        data["metadata"] = {**data["metadata"], ray_jobs.PARENT: ray_jobs.chosen_id(parent)}
     return data
 
 
 def _answer(platform: Platform, method: str, path: str, body: bytes = b"") -> Response:
     """Ray's own answer."""
-    status, content, kind = jobs.ask(_cluster(platform), method, f"/api/{path}", body)
+    status, content, kind = ray_jobs.ask(_cluster(platform), method, f"/api/{path}", body)
     return Response(content, status, media_type=kind)
 
 

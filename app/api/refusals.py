@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
-from tondo.app.platform.change_record import record_refusals
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.record import record_refusals
+from tondo.app.installation.compose import Platform
 from tondo.serving.refusals import Refusal, RefusalBuffer
 from tondo.serving.web.access import FileKeys
 

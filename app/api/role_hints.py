@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import Identity
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.sent_code import refuse_code
 from tondo.serving.errors import Forbidden
 

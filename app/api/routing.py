@@ -19,6 +19,7 @@ from fastapi.responses import HTMLResponse
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.api.role_hints import explain
 from tondo.app.catalog.names import STORED
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import (
     Operation,
     Page,
@@ -29,7 +30,6 @@ from tondo.app.operations.declaring import (
 )
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.worker import begin
-from tondo.app.platform.compose import Platform
 from tondo.serving.errors import Forbidden
 
 Handler = TypeVar("Handler", bound=Callable[..., Any])

@@ -34,7 +34,7 @@ def backup(
     """
     from tondo.app.backup.service.making import back_up, existing_home
     from tondo.app.backup.service.stored import back_up_to, is_stored, on_disk
-    from tondo.app.platform.change_record import PLATFORM, on_record
+    from tondo.app.installation.audit_log.record import PLATFORM, on_record
 
     existing_home(platform())
     place = _recorded_place(folder)
@@ -68,7 +68,7 @@ def restore(
     from tondo.app.backup.service.restoring import backup_places, failed_restore_on_record
     from tondo.app.backup.service.restoring import restore as bring_back
     from tondo.app.backup.service.stored import fetched, is_stored, on_disk
-    from tondo.app.platform.change_record import PLATFORM, put_on_record
+    from tondo.app.installation.audit_log.record import PLATFORM, put_on_record
 
     with progress("restore", in_logs=True) as advance, ExitStack() as held:
         held.enter_context(failed_restore_on_record(platform(), place))
@@ -110,7 +110,7 @@ def transfer(
 ) -> None:
     """Move tables, models and resources to the servers in the settings, or back to the home."""
     from tondo.app.backup.service.transfer import transfer as move
-    from tondo.app.platform.change_record import PLATFORM, failure_on_record
+    from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
 
     attempt = failure_on_record(platform(), PLATFORM, "state", "transfer", f"to {where}")
     with attempt, progress("transfer", in_logs=True) as advance:

@@ -13,7 +13,7 @@ import numpy as np
 
 from tondo.app.bench.report import Json, checked_size, report
 from tondo.app.capacity.service.caches import kept
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra

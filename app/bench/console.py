@@ -29,8 +29,8 @@ from tondo.app.bench.processes import HOST
 from tondo.app.bench.report import Json, checked_size, report
 from tondo.app.catalog.resources import Resource, make, of_definition
 from tondo.app.catalog.store import Put
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.compose import Platform, platform_at
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.compose import Platform, platform_at
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, hours, mean
 from tondo.training.gallery import Metric, ModelVersion
 

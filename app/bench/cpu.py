@@ -9,7 +9,7 @@ import psutil
 
 from tondo.app.bench.report import Json
 from tondo.app.cluster.service.processes import processes_of
-from tondo.app.platform.cluster import Cluster
+from tondo.app.installation.cluster import Cluster
 
 Group = Sequence[psutil.Process]
 

@@ -15,10 +15,10 @@ from tondo.app.demo.stage import FAMILY, Stage
 from tondo.app.demo.traffic import Background, Body, open_model
 from tondo.app.deployments.service.rollouts import UNDO, order
 from tondo.app.errors import NotFound, Unavailable
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.http import ask_service
 from tondo.app.models.service.versions import move_alias
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.http import ask_service
 
 _PATH = f"/v1/models/{FAMILY}/predict"
 _ROUNDS, _PATIENCE_S, _PAUSE_S = 5, 60.0, 0.005

@@ -16,7 +16,7 @@ import numpy.typing as npt
 
 from tondo.app.bench.report import Json, checked_size, report
 from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Floats, mixture_for, p_values
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.serving.monitoring import Histogram, check, psi
 from tondo.serving.monitoring.drift import chi_square_quantile
 

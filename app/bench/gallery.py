@@ -27,7 +27,7 @@ from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.loop.world import MemoryWorld
 from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.clock import SystemClock
 from tondo.serving.models.desired import DesiredState
 from tondo.training.artifacts import LocalArtifacts

@@ -24,7 +24,7 @@ from tondo.app.bench.load import MOST, OpenLoop, Target, build_client, closed_lo
 from tondo.app.bench.processes import HOST, family_of, running
 from tondo.app.bench.report import Json, checked_size, report
 from tondo.app.cluster.service.ports import free_port
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.genai_gateway.on_ray import APP
 
 AT_ONCE = 128

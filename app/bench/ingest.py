@@ -21,7 +21,7 @@ import pyarrow.csv as csv
 import pyarrow.parquet as pq
 
 from tondo.app.bench.report import Json, checked_size, in_new_process, measured, report
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features import Source
 from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake

@@ -21,7 +21,7 @@ from tondo.app.bench.point_in_time import compare
 from tondo.app.bench.report import Json, Measured, checked_size, in_new_process, measured, report
 from tondo.app.bench.stream import RATE, Joined, Worker
 from tondo.app.bench.synthetic_payments import SEED, SOURCE, VIEW, Payments
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureView, Library, Source, col, last, resolve
 from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake

@@ -25,7 +25,7 @@ from tondo.app.bench.report import Json, checked_size, in_new_process, report, r
 from tondo.app.bench.synthetic_features import fill, flights_plan, request_rows
 from tondo.app.bench.synthetic_replicas import write_model
 from tondo.app.cluster.service.replica import Loader
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.clock import SystemClock
 from tondo.features.online.lmdb import LmdbStore
 from tondo.serving.models.cache import ModelCache

@@ -20,8 +20,8 @@ import psutil
 from tondo.app.bench.cpu import cpu_s
 from tondo.app.bench.report import Json
 from tondo.app.bench.synthetic_features import fill, head_cells, random_events, request_rows
-from tondo.app.platform.compose import cassandra_database
-from tondo.app.platform.settings import OnlineSettings
+from tondo.app.installation.compose import cassandra_database
+from tondo.app.installation.settings import OnlineSettings
 from tondo.features.clock import SystemClock
 from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore

@@ -28,8 +28,8 @@ from tondo.app.bench.synthetic_features import fifty_plan, fill, flights_plan, r
 from tondo.app.bench.synthetic_payments import SEED
 from tondo.app.bench.synthetic_replicas import replica
 from tondo.app.cluster.service.ports import free_port
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.home import Home
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.features.clock import SystemClock
 from tondo.features.keys import key_bytes
 from tondo.features.online.lmdb import LmdbStore

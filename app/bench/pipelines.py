@@ -25,8 +25,8 @@ from tondo.app.bench.processes import HOST, running
 from tondo.app.bench.report import Json, checked_size, report
 from tondo.app.bench.synthetic_replicas import replica
 from tondo.app.cluster.service.ports import free_port
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.home import Home
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
 from tondo.features import FeatureService, Library, RequestView, col, resolve
 from tondo.features.clock import SystemClock
 from tondo.features.durations import MINUTE

@@ -27,7 +27,7 @@ from tondo.app.bench.synthetic_events import (
     plan_of,
     write_input,
 )
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.offline.join import join_local
 
 EVENTS = 10_000_000

@@ -6,7 +6,7 @@ import importlib
 
 from tondo.app.bench.report import Json
 from tondo.app.errors import NotFound, Unavailable
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.naming import did_you_mean
 
 BASELINES = {

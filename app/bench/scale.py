@@ -24,10 +24,10 @@ import pyarrow as pa
 from tondo.app.bench import gallery
 from tondo.app.bench.report import Json, checked_size, in_new_process, measured, report
 from tondo.app.bench.synthetic_events import SEED, SOURCE, JoinInput, plan_of, write_input
-from tondo.app.platform.cluster import LOOPBACK_ONLY
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.postgres import PostgresSchema
-from tondo.app.platform.settings import StateSettings
+from tondo.app.installation.cluster import LOOPBACK_ONLY
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.postgres import PostgresSchema
+from tondo.app.installation.settings import StateSettings
 from tondo.features.child_process import importing_tondo
 from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake

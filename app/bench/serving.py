@@ -43,7 +43,7 @@ from tondo.app.cluster.service.ports import free_port
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.demo.stage import FAMILY
 from tondo.app.errors import NotFound, Unavailable
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.serving.models.desired import load_state
 from tondo.training.package import Package, input_names, load_package
 from tondo.training.package.runtimes import FILES

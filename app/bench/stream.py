@@ -32,7 +32,7 @@ from tondo.app.bench.report import Json, Measured, checked_size, measured, repor
 from tondo.app.bench.synthetic_payments import SEED, SOURCE, TOPIC, VIEW, Payments, Rows
 from tondo.app.bench.synthetic_topic import Messages, PaymentsRegistry, encoders
 from tondo.app.errors import Unavailable
-from tondo.app.platform.compose import Platform, kafka_log
+from tondo.app.installation.compose import Platform, kafka_log
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.shares import shares
 from tondo.features.clock import SystemClock

@@ -14,7 +14,7 @@ import xgboost
 from tondo.app.bench.processes import HOST, running
 from tondo.app.bench.synthetic_features import fill, flights_plan, request_rows
 from tondo.app.cluster.service.ports import free_port
-from tondo.app.platform.home import Home
+from tondo.app.installation.home import Home
 from tondo.features.clock import SystemClock
 from tondo.features.dtypes import to_arrow
 from tondo.features.online.lmdb import LmdbStore

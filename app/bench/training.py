@@ -21,8 +21,8 @@ from tondo.app.bench.report import Json, checked_size, report
 from tondo.app.bench.training_loops import compare_network, compare_search, compare_slow_search
 from tondo.app.demo.plain import fit, read_matrices
 from tondo.app.errors import Unavailable
-from tondo.app.platform.cluster import connect
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import connect
+from tondo.app.installation.compose import Platform
 from tondo.features.extras import is_missing
 from tondo.training.dataset import Split, write_split
 from tondo.training.trainers.port import Trainer, TrainingJob

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.bench.report import Json, Measured, checked_size, in_new_process, measured, report
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureView, Library, Source, aggregations, col, days, resolve
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest

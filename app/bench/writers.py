@@ -20,7 +20,7 @@ from tondo.app.bench.synthetic_payments import SEED, SOURCE, Payments
 from tondo.app.catalog.resources import of_definition
 from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.times import written
 from tondo.features.clock import SystemClock

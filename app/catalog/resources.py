@@ -14,8 +14,8 @@ from tondo.app.catalog.bare_numbers import check_bare_numbers
 from tondo.app.catalog.kinds import KINDS, unknown_kind
 from tondo.app.catalog.specs import SPECS, checked_spec, readable_spec, wrong_field
 from tondo.app.catalog.yaml_places import Document, read_documents
-from tondo.app.control.row_values import without_row_values
 from tondo.app.errors import BadInput, DefinitionError
+from tondo.app.row_values import without_row_values
 from tondo.features.definitions import (
     Definition,
     Entity,

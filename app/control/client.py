@@ -11,9 +11,9 @@ from typing import Any, Protocol
 from tondo.app.access.roles import caller
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Conflict, TondoError, Unavailable
-from tondo.app.platform.cluster import NAMESPACE, Cluster, connect
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.submitters import current_submitter
+from tondo.app.installation.cluster import NAMESPACE, Cluster, connect
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.submitters import current_submitter
 from tondo.training.gallery import (
     AliasMove,
     Gallery,

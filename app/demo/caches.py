@@ -12,7 +12,7 @@ from tondo.app.demo.replay import first_requests
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import FAMILY, Period, Stage
 from tondo.app.demo.traffic import Body
-from tondo.app.platform.http import open_client
+from tondo.app.installation.http import open_client
 from tondo.app.times import written
 from tondo.features.durations import MINUTE
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 
 from tondo.app.cluster.service.processes import processes_of
-from tondo.app.platform.cluster import read_cluster
+from tondo.app.installation.cluster import read_cluster
 
 
 @dataclass(slots=True)

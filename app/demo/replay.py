@@ -27,8 +27,8 @@ from tondo.app.demo.stage import (
 )
 from tondo.app.demo.traffic import Answer, Body, Predict, Tally, open_model, tally
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.platform.cluster import NAMESPACE, connect
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import NAMESPACE, connect
+from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.examples.flights.replay import Event, Turn, turns
 from tondo.features.durations import HOUR

@@ -10,8 +10,8 @@ from zoneinfo import ZoneInfo
 
 from tondo.app.catalog.specs import CHAMPION
 from tondo.app.errors import Unavailable
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.compose import Platform
 from tondo.examples.flights import prepare
 from tondo.training.gallery import aliases_of
 

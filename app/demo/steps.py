@@ -20,7 +20,7 @@ from tondo.app.demo.stage import Advance, Stage
 from tondo.app.demo.starting import restart, start, stop
 from tondo.app.demo.verification import verify
 from tondo.app.errors import BadInput
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 
 R = TypeVar("R", bound=Result)
 Tell = Callable[[Step], None]

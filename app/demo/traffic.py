@@ -15,8 +15,8 @@ import httpx
 import numpy as np
 import orjson
 
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.http import open_client
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.http import open_client
 
 Body = Mapping[str, Any]
 _IN_A_ROW = 10

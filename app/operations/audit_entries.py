@@ -13,10 +13,10 @@ from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.names import STORED
 from tondo.app.catalog.run_status import CANCELLED
 from tondo.app.errors import TondoError
+from tondo.app.installation.audit_log.entries import DONE, DRY_RUN, FAILED, UNSUCCESSFUL
+from tondo.app.installation.audit_log.record import PLATFORM
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import Data, without_names
-from tondo.app.platform.change_record import PLATFORM
-from tondo.app.platform.changes import DONE, DRY_RUN, FAILED, UNSUCCESSFUL
-from tondo.app.platform.compose import Platform
 
 _KINDS = {
     "deployment": "Deployment",

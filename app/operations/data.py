@@ -18,12 +18,12 @@ from tondo.app.data.service.ingest import given_row, put_in, request_row
 from tondo.app.data.service.previews import preview_file
 from tondo.app.data.service.visibility import mark_set, visible_set
 from tondo.app.errors import BadInput, NotFound, Usage, usage
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service import served_check
 from tondo.app.operations.declaring import Advance, NewFile, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, hidden_as, of_caller, refuse_without, seen
 from tondo.app.operations.reach import Reach
 from tondo.app.operations.resources import wanted_resources
-from tondo.app.platform.compose import Platform
 from tondo.app.streams.service import topics
 from tondo.app.times import read_as_of, read_duration, read_moment, read_span
 from tondo.features.library import Library

@@ -24,14 +24,14 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role, caller
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import BadInput, Hidden, NotFound, TondoError
+from tondo.app.installation.audit_log.entries import ACCESS, REFUSED, outcome_of
+from tondo.app.installation.audit_log.record import on_record, record_failure
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.audit_entries import outcome_in, subject_of, summary_of
 from tondo.app.operations.permissions import forbidden, of_caller, refuse_without, seen
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.starting_runs import check_on_record
 from tondo.app.operations.subjects import SLASH, SUBJECTS, called
-from tondo.app.platform.change_record import on_record, record_failure
-from tondo.app.platform.changes import ACCESS, REFUSED, outcome_of
-from tondo.app.platform.compose import Platform
 from tondo.serving.web.problem import status_of
 
 interface: ContextVar[str] = ContextVar("tondo_interface", default="")

@@ -9,9 +9,9 @@ from tondo.app.diagnostics.service.next_step import next_command
 from tondo.app.diagnostics.service.project_status import findings, visible_rows
 from tondo.app.diagnostics.service.status import status as processes
 from tondo.app.errors import usage
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
-from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration
 
 

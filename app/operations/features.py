@@ -14,10 +14,10 @@ from tondo.app.discovery.service.graph import addresses_of
 from tondo.app.discovery.service.index import Filters
 from tondo.app.discovery.service.search import applied_features, search_in
 from tondo.app.errors import NotFound
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, not_found, of_caller
 from tondo.app.operations.subjects import homes_in
-from tondo.app.platform.compose import Platform
 
 _ABOUT = ("ref", "view", "service", "column", "model", "source")
 """Which field of a description names the thing; a description may have several."""

@@ -10,13 +10,13 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput, NotFound, TondoError
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.service import spending
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, of_caller, refuse_without
 from tondo.app.operations.subjects import SLASH
-from tondo.app.platform.compose import Platform
 from tondo.features.durations import DAY
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.prompts.store import PRODUCTION, project_of

@@ -13,12 +13,12 @@ from tondo.app.data.service import lake, retrieval
 from tondo.app.data.service.published_tables import PublishedTables
 from tondo.app.data.service.visibility import table_filter, visible_set, visible_sets
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.table_owners import batch_table
 from tondo.app.operations.data import Definitions, library_for
 from tondo.app.operations.declaring import Advance, Scope, operation
 from tondo.app.operations.permissions import Data, of_caller
 from tondo.app.operations.subjects import SLASH
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.table_owners import batch_table
 
 
 class Maintenance(BaseModel):

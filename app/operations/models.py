@@ -10,6 +10,7 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.installation.compose import Platform
 from tondo.app.models.service import versions as models
 from tondo.app.models.service.batch_predictions import predict_rows as predict_in_batches
 from tondo.app.models.service.compressing import compress as compress_version
@@ -31,7 +32,6 @@ from tondo.app.operations.declaring import (
 )
 from tondo.app.operations.permissions import Data, refuse_without, seen, visible
 from tondo.app.operations.subjects import families_in
-from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.sent_code import project_in, refuse_code
 from tondo.app.times import read_as_of, read_duration, read_moment

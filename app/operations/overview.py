@@ -6,10 +6,10 @@ from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.documents import document_of
 from tondo.app.diagnostics.service.service_levels import service_levels, traffic
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, visible
 from tondo.app.operations.running import alerts
-from tondo.app.platform.compose import Platform
 from tondo.app.streams.service.overview import partitions
 from tondo.app.times import written
 

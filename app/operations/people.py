@@ -11,7 +11,8 @@ from tondo.app.audit.service.log import changes as decisions
 from tondo.app.audit.service.log import verify
 from tondo.app.audit.service.visibility import visible_entries
 from tondo.app.control.service import KEY
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.keys.service import owners
 from tondo.app.keys.service.api_keys import active_keys
 from tondo.app.keys.service.api_keys import create_key as make_key
@@ -19,7 +20,6 @@ from tondo.app.keys.service.api_keys import revoke_key as revoke
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.subjects import SLASH
-from tondo.app.platform.compose import Platform
 from tondo.app.times import read_duration
 from tondo.features.naming import did_you_mean
 from tondo.genai_gateway.records import audit as gateway_audit

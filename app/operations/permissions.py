@@ -10,9 +10,9 @@ from typing import Any
 
 from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
 from tondo.app.errors import NotFound
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.project_quotas import limited_by_path
 from tondo.app.operations.subjects import families_in, projects_of, subject_of
-from tondo.app.platform.compose import Platform
 from tondo.serving.errors import Forbidden
 
 Data = dict[str, Any]

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from tondo.app.access.roles import EVERYWHERE, Identity
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.resources import Resource
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 
 
 def limited_projects(who: Identity, resource: Resource) -> frozenset[str]:

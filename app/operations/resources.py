@@ -23,12 +23,12 @@ from tondo.app.control.client import control, whoami
 from tondo.app.control.warnings.replaced_sources import retention_warnings
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.experiments.policy.arms import has_stopped
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, refuse_without, visible, without_names
 from tondo.app.operations.project_quotas import limited_projects
 from tondo.app.operations.reach import Reach, role_for
 from tondo.app.operations.subjects import families_in, home_of
-from tondo.app.platform.compose import Platform
 from tondo.app.projects.service.applying import (
     PlannedChange,
     changing,

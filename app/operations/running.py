@@ -26,6 +26,8 @@ from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.errors import usage
 from tondo.app.experiments.service.deciding import adapt, decide
 from tondo.app.experiments.service.report import report
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.http import ask_service
 from tondo.app.monitoring.service import acting
 from tondo.app.monitoring.service.live_quality import Period, live_quality
 from tondo.app.operations.data import Until, end_of
@@ -40,8 +42,6 @@ from tondo.app.operations.permissions import (
     visible_families,
 )
 from tondo.app.operations.subjects import families_in, home_of, homes_in
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.http import ask_service
 from tondo.app.times import read_duration, read_length, read_moment
 
 

@@ -6,8 +6,8 @@ import re
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import NotFound
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.subjects import family_home
-from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.request import kept_request
 
 _RUN_ID = re.compile(r"\w[\w.-]*")

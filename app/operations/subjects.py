@@ -8,8 +8,8 @@ from functools import cache
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.resources import Resource
-from tondo.app.platform.change_record import MLFLOW
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.record import MLFLOW
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.runs import find_run
 from tondo.training.gallery import read_reference
 

@@ -14,10 +14,10 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.automation.service.backfill import plan_backfill
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict, NotFound, TondoError, usage
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Advance, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
 from tondo.app.operations.subjects import families_in, home_of
-from tondo.app.platform.compose import Platform
 from tondo.app.runs.service import runs, training
 from tondo.app.runs.service.model_files import latest_sent, project_of, sent_to
 from tondo.app.runs.service.request import RunRequest, keep_request, new_run_id

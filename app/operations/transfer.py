@@ -9,11 +9,11 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import TondoError
+from tondo.app.installation.audit_log.record import mark_recorded, try_on_record
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.work import Desk
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
-from tondo.app.platform.change_record import mark_recorded, try_on_record
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.work import Desk
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview

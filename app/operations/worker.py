@@ -22,12 +22,12 @@ from pydantic import BaseModel
 
 from tondo.app.access.roles import Identity, Role, caller
 from tondo.app.catalog.names import STORED
+from tondo.app.installation.audit_log.record import current_work
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.jobs.files import write_error, write_progress, write_result
+from tondo.app.installation.jobs.submitters import submitter_for, variables_for
+from tondo.app.installation.jobs.work import REQUEST, Desk, file_place
 from tondo.app.operations.declaring import ROWS, NewFile, Operation, checked, is_body, sent_files
-from tondo.app.platform.change_record import current_work
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.job_files import write_error, write_progress, write_result
-from tondo.app.platform.submitters import submitter_for, variables_for
-from tondo.app.platform.work import REQUEST, Desk, file_place
 
 _PAUSE_S = 0.2
 """Progress is written no more often."""

@@ -25,7 +25,7 @@ def console(
 def _address() -> str:
     """An address that opens a session within a minute, for who runs this command."""
     from tondo.app.errors import Unavailable
-    from tondo.app.platform.settings import elsewhere
+    from tondo.app.installation.settings import elsewhere
     from tondo.app.surface.opening import connect
 
     place = elsewhere()

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 from tondo.app.access.roles import EVERYWHERE, Role
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import Usage
-from tondo.app.platform.change_record import on_record
-from tondo.app.platform.cluster import in_ray_job
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.home import Home
-from tondo.app.platform.jobs import chosen_id
-from tondo.app.platform.submitters import Submitter, job_token
-from tondo.app.projects.here import project_here
+from tondo.app.installation.audit_log.record import on_record
+from tondo.app.installation.cluster import in_ray_job
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.current_project import project_here
+from tondo.app.installation.home import Home
+from tondo.app.installation.jobs.ray_jobs import chosen_id
+from tondo.app.installation.jobs.submitters import Submitter, job_token
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.surface.progress import Advance, no_progress
 from tondo.app.surface.python_api import Store

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import Usage
-from tondo.app.platform.compose import open_platform
-from tondo.app.platform.submitters import current_submitter
-from tondo.app.projects.here import project_here
+from tondo.app.installation.compose import open_platform
+from tondo.app.installation.current_project import project_here
+from tondo.app.installation.jobs.submitters import current_submitter
 from tondo.app.surface.python_api import Store
 from tondo.features.boundary import boundary
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import BadInput
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.projects.service import applying
 from tondo.app.surface.installation import Installation
 from tondo.app.surface.installation.arguments import project_paths
@@ -153,7 +153,7 @@ class Store(Installation):
         self, model: str, request: Mapping[str, Any], project: str | Path | None = None
     ) -> str:
         """Starts a run as a Ray job, given the other fields of ``POST /runs``; returns its id."""
-        from tondo.app.platform.change_record import failure_on_record
+        from tondo.app.installation.audit_log.record import failure_on_record
         from tondo.app.runs.service.training import located, start
 
         with failure_on_record(self._platform, "", model, "train"):
@@ -186,7 +186,7 @@ class Store(Installation):
         advance: Advance = no_progress,
     ) -> Result:
         """Trains in this process, given the other fields of ``POST /runs``."""
-        from tondo.app.platform.change_record import failure_on_record
+        from tondo.app.installation.audit_log.record import failure_on_record
         from tondo.app.runs.service.training import run_here
         from tondo.app.runs.service.training_quota import refuse_over_quota
 

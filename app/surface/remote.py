@@ -19,9 +19,9 @@ from tondo.app.catalog.definitions import views_in
 from tondo.app.catalog.names import lent_views
 from tondo.app.catalog.resources import read_document
 from tondo.app.errors import BadInput, NotFound, Unavailable
+from tondo.app.installation.current_project import project_here
 from tondo.app.models.service.batch_predictions import is_lake_table
 from tondo.app.operations.declaring import ROWS, Operation, Page
-from tondo.app.projects.here import project_here
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.sending import packed
 from tondo.app.runs.service.request import job_of

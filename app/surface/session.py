@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 from tondo.app.errors import Usage
 
 if TYPE_CHECKING:
-    from tondo.app.platform.compose import Platform
-    from tondo.app.platform.submitters import Submitter
+    from tondo.app.installation.compose import Platform
+    from tondo.app.installation.jobs.submitters import Submitter
     from tondo.app.surface.python_api import Store
     from tondo.app.surface.remote import Remote
     from tondo.features.library import Library
@@ -52,9 +52,9 @@ def platform() -> Platform:
 
     This is direct access, so it raises Forbidden in the job of anybody but an operator.
     """
-    from tondo.app.platform.compose import open_platform
-    from tondo.app.platform.settings import URL_VARIABLE, elsewhere
-    from tondo.app.projects.here import project_here
+    from tondo.app.installation.compose import open_platform
+    from tondo.app.installation.current_project import project_here
+    from tondo.app.installation.settings import URL_VARIABLE, elsewhere
 
     session = _current.get()
     if (submitter := _submitter()) is not None:
@@ -73,7 +73,7 @@ def platform() -> Platform:
 
 def here() -> Store | Remote:
     """The installation that this command works with, which may be elsewhere."""
-    from tondo.app.platform.settings import elsewhere
+    from tondo.app.installation.settings import elsewhere
 
     if (submitter := _submitter()) is not None:
         from tondo.app.surface.in_job import JobStore, OperatorStore, is_operator
@@ -91,7 +91,7 @@ def here() -> Store | Remote:
 
 def refuse_in_job() -> None:
     """Raises Forbidden in a team's job, for commands that change files of the platform's user."""
-    from tondo.app.platform.submitters import current_submitter
+    from tondo.app.installation.jobs.submitters import current_submitter
 
     if (submitter := current_submitter()) is not None:
         from tondo.app.surface.in_job import is_operator, refuse
@@ -102,8 +102,8 @@ def refuse_in_job() -> None:
 
 def _submitter() -> Submitter | None:
     """Whom this job acts for, unless ``TONDO_URL`` names another platform than its own."""
-    from tondo.app.platform.settings import elsewhere
-    from tondo.app.platform.submitters import current_submitter
+    from tondo.app.installation.jobs.submitters import current_submitter
+    from tondo.app.installation.settings import elsewhere
 
     submitter, place = current_submitter(), elsewhere()
     return submitter if submitter and (place is None or submitter.is_at(place[0])) else None

@@ -14,7 +14,7 @@ app = typer.Typer(help="MLflow's server, for scripts that use its client.", no_a
 def start() -> None:
     """Start the server, now and with every `tondo up`. The platform must be running."""
     from tondo.app.cluster.service.optional_services import start_service
-    from tondo.app.platform.services import MLFLOW
+    from tondo.app.installation.services import MLFLOW
 
     cluster = start_service(platform(), MLFLOW)
     from tondo.app.api.tracking.entrance import PREFIX
@@ -27,7 +27,7 @@ def start() -> None:
 def stop() -> None:
     """Stop the server. Runs and models remain."""
     from tondo.app.cluster.service.optional_services import stop_service
-    from tondo.app.platform.services import MLFLOW
+    from tondo.app.installation.services import MLFLOW
 
     stop_service(platform(), MLFLOW)
     say("MLflow's server is stopped")

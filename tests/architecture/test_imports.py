@@ -102,8 +102,8 @@ ONLY_HERE_MAY = {
     "app/catalog/cron": {"cronsim"},
     "app/cluster/service/kubernetes/export": {"jinja2"},
     "app/operations/tool_server": {"anyio", "mcp"},
-    "app/platform/postgres": {"psycopg"},
-    "app/platform/postgres_link": {"psycopg"},
+    "app/installation/postgres": {"psycopg"},
+    "app/installation/postgres_link": {"psycopg"},
     "app/llm/service/trials": {"bastioncorpus", "faker"},
     "app/demo/plain": {"xgboost"},
     "app/starter/service/draft/trial_model": {"xgboost"},
@@ -192,7 +192,7 @@ def test_only_compose_chooses_implementations(modules: list[Any]) -> None:
         f"{module.path} imports {name}"
         for module in modules
         if module.room in {"actors", "app", "serving"}
-        and not module.path.startswith(("app/bench/", "app/platform/compose"))
+        and not module.path.startswith(("app/bench/", "app/installation/compose"))
         for name in module.imports()
         if name.startswith(IMPLEMENTATIONS)
     ]

@@ -7,7 +7,7 @@ import pytest
 from tests.contracts.test_training_gallery import FAMILY, draft
 from tests.servers.postgres import postgres_server
 from tondo.app.errors import Unavailable
-from tondo.app.platform.postgres import PostgresSchema
+from tondo.app.installation.postgres import PostgresSchema
 from tondo.features.testing import ManualClock
 from tondo.training.gallery.sql import SqlGallery
 

@@ -10,7 +10,7 @@ from tests.contracts.test_training_gallery import FAMILY, draft
 from tests.servers.pgbouncer import Pooler, pooler
 from tests.servers.postgres import PostgresServer
 from tondo.app.errors import SettingsError
-from tondo.app.platform.postgres import PostgresSchema
+from tondo.app.installation.postgres import PostgresSchema
 from tondo.features.testing import ManualClock
 from tondo.training.gallery.sql import SqlGallery
 

@@ -18,10 +18,10 @@ import pytest
 from tests.gateway_world import ask
 from tests.released_home import RELEASED, unpacked
 from tondo.app.cluster.service.replica import make_replica
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.service.assembly import make_gateway
 from tondo.app.llm.service.ledger import read_balances
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.sqlite import SqliteLedger

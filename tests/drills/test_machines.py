@@ -53,7 +53,7 @@ BETTER = ["rounds=1500", "report_every=150", "early_stopping=0", "eta=0.005", "m
 """The parameters of a model that is better, and takes some seconds."""
 IDS = """
 import sys
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 table, column, start = sys.argv[1:]
 ids = open_platform().lake().scan(table, columns=[column])[0].to_pylist()
 print(*(one for one in ids if one.startswith(start)))

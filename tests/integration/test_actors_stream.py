@@ -18,9 +18,9 @@ from tondo.app.catalog.resources import of_definition
 from tondo.app.catalog.store import Put
 from tondo.app.cluster.service.loop.plane import stream_actor
 from tondo.app.data.service.online import get_online, materialize
-from tondo.app.platform.cluster import Cluster, write_cluster
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.cluster import Cluster, write_cluster
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.processors import node_id, start_worker
 from tondo.features import FeatureView, col, count

@@ -14,7 +14,7 @@ from tests.unit.test_app_backup import labels, shop
 from tests.unit.test_app_erasure import ERASE, KEY, before, held, platform
 from tondo.app.backup.service.copying import read_digests
 from tondo.app.backup.service.stored import fetched
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.storage import open_storage
 
 __all__ = ["before", "platform", "shop"]  # fixtures

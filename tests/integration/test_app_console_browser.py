@@ -9,7 +9,7 @@ from tests.loopback import on_port
 from tests.unit.conftest import shop
 from tests.unit.test_app_console import PAGES, platform
 from tondo.app.api.application import build_app
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 
 __all__ = ["platform", "shop"]  # fixtures
 

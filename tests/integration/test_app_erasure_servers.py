@@ -15,7 +15,7 @@ from tests.servers.redis import RedisServer, redis_server
 from tondo.app.catalog.resources import of_definition
 from tondo.app.catalog.store import Put
 from tondo.app.errors import Unavailable
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 
 Tondo = Callable[..., Any]
 ERASE = ("features", "erase", "card", "--yes", "-o", "json", "--key")

@@ -14,8 +14,8 @@ from ray.util.state.api import StateApiClient
 
 from tests.unit.test_app_job_identity import World, world
 from tondo.app.audit.service.log import changes
-from tondo.app.platform import jobs
-from tondo.app.platform.submitters import JOBS_VARIABLE, current_submitter
+from tondo.app.installation.jobs import ray_jobs
+from tondo.app.installation.jobs.submitters import JOBS_VARIABLE, current_submitter
 
 __all__ = ["world"]
 
@@ -87,7 +87,11 @@ def test_a_nested_job_acts_as_the_submitter(world: World, role: str) -> None:
         assert submitter is not None
         assert (submitter.name, submitter.job) == ("key:bob", id)
     assert {row["actor"] for row in changes(world.platform, "Job")} == {"key:bob"}
-    assert StateApiClient().get_address() == jobs.client(cluster).get_address() == cluster.dashboard
+    assert (
+        StateApiClient().get_address()
+        == ray_jobs.client(cluster).get_address()
+        == cluster.dashboard
+    )
     world.platform.keys().revoke("bob")
     with pytest.raises(AuthenticationError, match="revoked"):
         client.submit_job(entrypoint="x")

@@ -14,8 +14,8 @@ from tests.conftest import ROOT
 from tests.nodes import PARTITIONS, VERSION, VIEW, settings_of
 from tests.pings import OUTCOMES, heads, undisturbed
 from tests.servers.redis import redis_server
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.offline.lake import OFFSET, PARTITION
 
 

@@ -10,8 +10,8 @@ import pytest
 
 from tests.servers.storage import StorageServer
 from tondo.app.backup.service.standby import Standby, is_kept, take_over
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.storage import open_storage
 
 SERVERS = {

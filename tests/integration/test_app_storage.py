@@ -19,7 +19,7 @@ from tests.servers.postgres import PostgresServer
 from tests.servers.storage import StorageServer
 from tests.unit.conftest import Exporter
 from tondo.app.cluster.service.replica import make_replica
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.features.durations import HOUR
 from tondo.features.storage import open_storage
 from tondo.features.stream.checkpoint import Checkpoint

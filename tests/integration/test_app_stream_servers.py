@@ -14,8 +14,8 @@ from tondo.app.catalog.resources import of_definition
 from tondo.app.catalog.store import Put
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.features import Source
 

@@ -27,7 +27,7 @@ from tondo.app.cluster.service.replica import make_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.diagnostics.service.doctor import examine
 from tondo.app.erasure.service.job import erase, subject_of
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.clock import SystemClock
 from tondo.features.durations import SECOND
 from tondo.features.serial import to_data

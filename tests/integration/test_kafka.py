@@ -24,8 +24,8 @@ from tests.contracts.event_log_servers import *  # noqa: F403
 from tests.contracts.event_log_servers import TIMEOUT_S, Mortal, OpenLog
 from tests.installation import assert_eventually
 from tests.servers.kafka import PASSWORD, USER, KafkaServer, kafka_server
-from tondo.app.platform.compose import kafka_log
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import kafka_log
+from tondo.app.installation.settings import load_settings
 from tondo.features.clock import SystemClock
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.stream.frames import framed, new_append

@@ -14,9 +14,9 @@ from tests.unit.test_app_batch_predictions import platform, spine, version
 from tondo.app.data.service import large_work
 from tondo.app.data.service.ingest import put_in
 from tondo.app.data.service.retrieval import JoinOptions, join
+from tondo.app.installation.cluster import Cluster, write_cluster
+from tondo.app.installation.compose import Platform
 from tondo.app.models.service.batch_predictions import predict_rows
-from tondo.app.platform.cluster import Cluster, write_cluster
-from tondo.app.platform.compose import Platform
 from tondo.features.offline import outputs
 from tondo.features.storage import Storage
 from tondo.training.gallery import ModelVersion

@@ -25,7 +25,7 @@ from tondo.app.control.plan import plan as plan_of
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.outage_snapshots import is_due, take
 from tondo.app.erasure.service.job import erase, subject_of
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features import FeatureService
 from tondo.features.clock import SystemClock
 from tondo.features.library import Library

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from tests.conftest import Tondo
 from tondo.app.data.service.load_lock import id_lock
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.features import DefinitionError, Expect, Source, col
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from tondo.app.platform.postgres import PostgresSchema
+from tondo.app.installation.postgres import PostgresSchema
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import (
     Condition,

@@ -13,7 +13,7 @@ from importlib import import_module
 from typing import Any
 from unittest.mock import Mock, patch
 
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 FIRST_MESSAGE_AT = 1_798_243_200_000_000
 """2026-12-26T00:00:00Z, in µs."""
@@ -49,7 +49,7 @@ def remote_class() -> type[Any]:
 
 def setting_variables() -> dict[str, str]:
     """The key of each setting, by its environment variable."""
-    from tondo.app.platform.settings import variables
+    from tondo.app.installation.settings import variables
 
     return variables()
 
@@ -143,7 +143,7 @@ async def prediction_service() -> AsyncIterator[Any]:
 @asynccontextmanager
 async def gateway() -> AsyncIterator[Any]:
     """Runs a replica of the gateway."""
-    from tondo.app.gateway.home import LlmHome
+    from tondo.app.installation.gateway_home import LlmHome
     from tondo.app.llm.service.assembly import make_gateway
     from tondo.genai_gateway.clock import SystemClock
     from tondo.genai_gateway.money.sqlite import SqliteLedger

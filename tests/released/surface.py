@@ -15,7 +15,7 @@ import features.on_ray as on_ray
 import training.canvas as canvas
 import training.gallery as gallery
 from app.cli import app
-from tondo.app.platform.settings import variables
+from tondo.app.installation.settings import variables
 from tondo.serving.web.routes import ROUTES
 
 

@@ -25,12 +25,12 @@ from tondo.app.catalog.run_status import record, run_status
 from tondo.app.catalog.store import Delete, Put
 from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.monitoring.service import acting
 from tondo.app.monitoring.service.drift import DriftResult
 from tondo.app.monitoring.service.regular_checks import RegularChecks
 from tondo.app.monitoring.service.served_check import keep_check
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.job_outcomes import Outcome
 from tondo.app.slo.policy.service_levels import Counts
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY, MINUTE, SECOND

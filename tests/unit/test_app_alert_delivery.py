@@ -22,8 +22,8 @@ from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.book import AlertBook, Silence
 from tondo.app.alerts.service.delivery import Delivery, delivery_states, send_test
 from tondo.app.errors import SettingsError, Unavailable
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.testing import ManualClock
 

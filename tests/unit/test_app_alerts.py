@@ -21,8 +21,8 @@ from tondo.app.alerts.service.receivers import problem_of, receivers_of
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.store import Put
 from tondo.app.errors import SettingsError
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.durations import HOUR, MINUTE, SECOND
 
 DRIFT = Alert("Monitor/watch", "drift", "3 of 8 columns drifted")

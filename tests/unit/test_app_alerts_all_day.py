@@ -14,8 +14,8 @@ from tondo.app.alerts.policy.outages import Stopped
 from tondo.app.alerts.service import alerting, channels
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.store import Put
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY, MINUTE
 

@@ -24,9 +24,9 @@ from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.resources import Resource, Stored, make, of_definition
 from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
 from tondo.app.catalog.store import Put
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.jobs import work
 from tondo.app.operations.declaring import Scope
-from tondo.app.platform import work
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.features import Entity, FeatureView, Source, count
 from tondo.training.gallery import Metric, ModelVersion
 

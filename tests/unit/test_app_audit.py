@@ -14,10 +14,10 @@ from tests.conftest import Tondo
 from tondo.app.audit.service.record_marks import mark_records
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.audit_log import record as change_record
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.operations.tools import TOOLS
-from tondo.app.platform import change_record
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.training.gallery import ModelVersion
 
 

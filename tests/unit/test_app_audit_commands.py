@@ -12,7 +12,7 @@ from tondo.app.audit.service.log import changes
 from tondo.app.backup.service.restoring import backup_places
 from tondo.app.control.client import whoami
 from tondo.app.errors import BadInput
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 
 
 @pytest.fixture

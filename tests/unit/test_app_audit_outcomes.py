@@ -16,18 +16,18 @@ from tondo.app.audit.commands.watch import _line
 from tondo.app.audit.service.log import NOW, changes, changes_since, verify
 from tondo.app.catalog import run_status
 from tondo.app.errors import BadInput, Cancelled, Conflict, NotFound, QuotaUsedUp, TondoError
+from tondo.app.installation.audit_log import record as change_record
+from tondo.app.installation.audit_log.record import on_record, put_on_record
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.operations.audit_entries import outcome_in
-from tondo.app.platform import change_record
-from tondo.app.platform.change_record import on_record, put_on_record
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.surface.output import Output
 from tondo.genai_gateway.records.chain import chained_line
 from tondo.serving.errors import Forbidden
 
 BLOCKED = """
 import sys
-from tondo.app.platform.change_record import current_work, on_record
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.audit_log.record import current_work, on_record
+from tondo.app.installation.compose import open_platform
 
 current_work.set(sys.argv[1])
 with on_record(open_platform(), "Source", "orders", "ingest"):

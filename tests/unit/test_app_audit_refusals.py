@@ -22,9 +22,9 @@ from tondo.app.api.application import GROUPS, build_app
 from tondo.app.api.console.rendering import HOME
 from tondo.app.audit.service.log import changes, verify
 from tondo.app.cluster.service.replica import make_replica
-from tondo.app.platform import refusal_limits
-from tondo.app.platform.change_record import record_refusals, settle
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.audit_log import refusal_limits
+from tondo.app.installation.audit_log.record import record_refusals, settle
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.call import Call

@@ -21,10 +21,10 @@ from tondo.app.automation.service.background_jobs import (
 )
 from tondo.app.catalog.resources import Status
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.platform import entry_point
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.job_outcomes import Outcome
-from tondo.app.platform.job_records import JobKind, JobRecord, read_records, write_record
+from tondo.app.installation import entry_point
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.jobs.outcomes import Outcome
+from tondo.app.installation.jobs.records import JobKind, JobRecord, read_records, write_record
 from tondo.features.durations import HOUR, MINUTE
 
 SUBJECTS = {"experiment": "trial", "rollout": "fraud"}
@@ -166,7 +166,7 @@ def test_a_job_that_hangs_is_reported(tondo_home, monkeypatch, metadata, status,
         start_time=(platform.clock.now() - hours * HOUR) // 1_000,  # Ray counts milliseconds
     )
     monkeypatch.setattr(Platform, "cluster", lambda self: object())
-    monkeypatch.setattr("tondo.app.platform.jobs._listed", lambda cluster: [job])
+    monkeypatch.setattr("tondo.app.installation.jobs.ray_jobs._listed", lambda cluster: [job])
     if not is_stuck:
         check_for_stuck_jobs(platform)
         return

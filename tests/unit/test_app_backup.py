@@ -14,7 +14,7 @@ from tests.conftest import Tondo
 from tests.contracts.test_released_home import ANSWERS, check_holds
 from tests.released_home import unpacked
 from tests.unit.test_app_edges import up
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.genai_gateway.records.chain import chained_line
 
 

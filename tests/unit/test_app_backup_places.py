@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tondo.app.backup.service.restoring import backup_places
-from tondo.app.platform.change_record import PLATFORM, put_on_record
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.audit_log.record import PLATFORM, put_on_record
+from tondo.app.installation.compose import open_platform
 
 
 @pytest.mark.parametrize(

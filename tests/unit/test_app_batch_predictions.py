@@ -19,10 +19,10 @@ from tondo.app.catalog.store import Put
 from tondo.app.cluster.service.replica import Loader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput, Conflict
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
+from tondo.app.installation.table_owners import batch_table
 from tondo.app.models.service.batch_predictions import predict_rows
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
-from tondo.app.platform.table_owners import batch_table
 from tondo.features import Source
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.offline.lake import source_table

@@ -17,7 +17,7 @@ from tondo.app.bench.point_in_time import compare
 from tondo.app.bench.prediction_parts import by_part, steps
 from tondo.app.bench.registry import BASELINES, run_bench
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 
 @pytest.mark.parametrize(

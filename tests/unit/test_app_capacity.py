@@ -16,7 +16,7 @@ from tondo.app.capacity.service.plan import Plan, make_plan
 from tondo.app.capacity.service.prices import load_prices
 from tondo.app.capacity.service.workload import Workload
 from tondo.app.errors import BadInput
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.settings import load_settings
 
 LOAD = Workload(
     predictions_per_s=100_000, features=28, views=5, entities=1_000_000, exponent=1.1,

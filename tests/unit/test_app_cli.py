@@ -18,7 +18,7 @@ from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Status
 from tondo.app.catalog.run_status import run_status
 from tondo.app.control.client import control
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 GROUPS = ([], ["features"], ["models"], ["keys"])
 

@@ -22,9 +22,9 @@ from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, Candidate,
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import FAILED, record, run_status
 from tondo.app.catalog.store import Put
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.service.acting import keep_result
 from tondo.app.monitoring.service.drift import DriftResult
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.features.testing import ManualClock
 from tondo.serving.monitoring import DriftReport, FeatureDrift
 from tondo.training.gallery import Metric, ModelVersion

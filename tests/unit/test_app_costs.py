@@ -10,7 +10,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.released_home import unpacked
-from tondo.app.platform.settings import TrainingSettings
+from tondo.app.installation.settings import TrainingSettings
 from tondo.app.runs.service.costs import cost_of
 from tondo.features.compute_time import ComputeTime, Meter, count, measured
 

@@ -20,8 +20,8 @@ from tondo.app.catalog.resources import make, of_definition
 from tondo.app.catalog.store import Delete, Put
 from tondo.app.data.service.ingest import put_in
 from tondo.app.errors import Conflict, TondoError, Unavailable
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.quotas.service.data_usage import (
     TABLE_PROJECT,
     UsageMeter,

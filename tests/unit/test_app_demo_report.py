@@ -25,8 +25,8 @@ from tondo.app.demo.starting import Restarted
 from tondo.app.demo.steps import Ended, Script, run_demo
 from tondo.app.demo.verification import verified
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 
 GOOD = Step("flights ingested", True, ("1,000 rows", "weather 26,115"), 2.5, {"rows": 1000})
 BAD = Step("served features verified", False, ("3 mismatches",), 1.0, {"mismatches": 3})

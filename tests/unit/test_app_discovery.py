@@ -17,8 +17,8 @@ from tondo.app.discovery.service.describe import describe
 from tondo.app.discovery.service.index import Filters
 from tondo.app.discovery.service.search import Discovery, applied_features, features_in
 from tondo.app.errors import NotFound
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.features import (
     Entity,

@@ -7,7 +7,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tondo.app.platform.disks import is_shared
+from tondo.app.installation.disks import is_shared
 
 
 def test_what_is_not_known_as_its_own_is_shared(

@@ -24,7 +24,7 @@ from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Put
 from tondo.app.diagnostics.commands.top_page import plain
 from tondo.app.diagnostics.service.service_levels import service_levels
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.slo.policy.downtime import downtime_in
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period, percent
 from tondo.app.slo.service.ledger import LevelLedger

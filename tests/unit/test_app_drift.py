@@ -21,6 +21,8 @@ from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service import served_rows
 from tondo.app.monitoring.service.acting import act, alert_of, record_failure, record_found
@@ -39,8 +41,6 @@ from tondo.app.monitoring.service.drift import (
 from tondo.app.monitoring.service.freshness import Freshness
 from tondo.app.monitoring.service.input_ledger import Seen
 from tondo.app.monitoring.service.segments import reference_rows
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.served_training import versions_that_read

@@ -14,10 +14,10 @@ import pytest
 from tests.loopback import answering
 from tondo.app.data.service.prediction_table import LakePredictions, tables_of
 from tondo.app.errors import AppError, BadInput, NotFound, Unavailable
-from tondo.app.platform.cluster import Cluster, write_cluster
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.http import ask_service
-from tondo.app.platform.jobs import _failed
+from tondo.app.installation.cluster import Cluster, write_cluster
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.http import ask_service
+from tondo.app.installation.jobs.ray_jobs import _failed
 from tondo.app.projects.service.training_settings import read_settings
 from tondo.app.runs.service.request import new_run_id
 from tondo.features.offline.memory import MemoryLake

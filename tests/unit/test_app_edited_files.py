@@ -13,7 +13,7 @@ import pytest
 import tondo as api
 from tests.conftest import Tondo
 from tondo.app.errors import Conflict
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 Rows = list[tuple[int, str, int]]
 KINDS = {

@@ -47,7 +47,7 @@ from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.erasure.service.places import checkpoint_of
 from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.features.keys import key_bytes
 from tondo.features.library import Library
 from tondo.features.offline.ingest import REPLACED

@@ -21,8 +21,8 @@ from tests.made_packages import put
 from tondo.app.catalog.resources import make
 from tondo.app.data.service.origins import MADE_BY, Origin, record_origin
 from tondo.app.data.service.retrieval import JoinOptions, create_set
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.batch_predictions import predict_rows
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.rows import RowSource
 from tondo.features import Entity, FeatureService, RequestView, col, hours
 from tondo.features.offline.labels import Label

@@ -17,8 +17,8 @@ from tests.erasure_world import KEY, NOON, held
 from tests.logged import bare, kept
 from tondo.app.catalog.resources import make
 from tondo.app.erasure.policy.matching import KeyMatcher, Match
-from tondo.app.platform.change_record import PLATFORM, put_on_record, recorded_changes
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.audit_log.record import PLATFORM, put_on_record, recorded_changes
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.features import Entity, FeatureService, FeatureView, col, count, histogram, last
 from tondo.features.keys import key_bytes
 from tondo.features.library import Library

@@ -32,7 +32,7 @@ from tondo.app.api.observations import erasures
 from tondo.app.catalog.resources import make
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.errors import Conflict
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.features import Entity, FeatureService
 from tondo.features.offline.lake import TableSpec
 from tondo.features.online.materialize import materialize

@@ -14,9 +14,9 @@ from tests.erasure_teams import apply, ingest, source, view
 from tests.erasure_world import KEY, NOON, held
 from tondo.app.alerts.policy.findings import Alert, failure_of
 from tondo.app.catalog.run_status import FAILED, run_status
-from tondo.app.control.row_values import without_any_values, without_row_values
-from tondo.app.platform.change_record import recorded_changes
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.audit_log.record import recorded_changes
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.row_values import without_any_values, without_row_values
 from tondo.features import Entity
 from tondo.features.online.materialize import materialize
 from tondo.features.reading.column import Column

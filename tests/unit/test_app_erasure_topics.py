@@ -15,7 +15,7 @@ from tests.memory_topic import AT, MemoryReader, Topic
 from tondo.app.erasure.service.erasing import erase
 from tondo.app.erasure.service.job import subject_of
 from tondo.app.erasure.service.raw_messages import in_stored_messages
-from tondo.app.platform.compose import platform_at
+from tondo.app.installation.compose import platform_at
 from tondo.app.streams.service import feeds
 from tondo.app.streams.service.processors import processors_here
 from tondo.features import Entity

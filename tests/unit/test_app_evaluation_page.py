@@ -9,8 +9,8 @@ from typing import Any
 from tests.learnable_flights import START, flights_frame
 from tests.learnt import learnt
 from tests.unit.test_training_evaluation_page import numbers_of
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.testing import ManualClock
 from tondo.training.evaluation_page import write_numbers
 from tondo.training.gallery import ModelVersion

@@ -13,8 +13,8 @@ import pytest
 from tondo.app.catalog.resources import of_definition
 from tondo.app.catalog.store import Put
 from tondo.app.errors import BadInput, NotFound, Unavailable
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.features import Source
 from tondo.features.stream.intake import partitions_of

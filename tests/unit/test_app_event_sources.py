@@ -12,8 +12,8 @@ from tests.unit.test_app_event_intake import STILL, TAPS
 from tondo.app.catalog.resources import of_definition
 from tondo.app.catalog.store import Put
 from tondo.app.errors import TondoError, Unavailable
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_sources import CheckedEvents
 from tondo.features import Source
 from tondo.serving.web.problem import status_of

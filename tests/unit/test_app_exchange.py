@@ -19,9 +19,9 @@ from tests.made_packages import FAMILY, put
 from tondo.app.access.signing import Signature, own_key, sign
 from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
 from tondo.app.errors import BadInput, DamagedData
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service import bundle
 from tondo.app.models.service.exchange import export_version, import_version
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.training.gallery import Lineage, Metric, ModelVersion, to_data
 
 Files = dict[str, bytes]

@@ -18,8 +18,8 @@ from tondo.app.catalog.deployment_status import Candidate
 from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.experiments.policy.arms import RUNNING, STOPPED, course_in, status_of_course
 from tondo.app.experiments.service.report import report
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.serving.arms.split import Assignment, Split

@@ -15,8 +15,8 @@ from tests.logged import logged
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.errors import NotFound
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.online import Served
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.degradation import degradation_of

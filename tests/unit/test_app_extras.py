@@ -15,7 +15,7 @@ import pytest
 from tests.conftest import ROOT
 from tondo.app.diagnostics.service.doctor import _extras
 from tondo.app.errors import DefinitionError
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.extras import EXTRAS, install_hint
 
@@ -35,7 +35,7 @@ PARTS = """
 from tondo.actors.online import event_writer, feature_cache, prediction_writer, stream_worker
 from tondo.app.llm.service.ledger import redis_place
 from tondo.app.lifecycle import plane_on_ray, replica, status
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.training import run
 
 platform = open_platform()

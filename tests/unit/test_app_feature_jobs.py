@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from tondo.app.data.service.ingest import put_in
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features import Library, Source
 from tondo.features.durations import DAY, HOUR
 from tondo.features.testing import ManualClock

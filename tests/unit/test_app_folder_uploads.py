@@ -11,8 +11,8 @@ from tests.conftest import Tondo
 from tests.loopback import on_port
 from tondo.app.api.application import build_app
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.platform.compose import open_platform
-from tondo.app.platform.work import Desk
+from tondo.app.installation.compose import open_platform
+from tondo.app.installation.jobs.work import Desk
 from tondo.app.surface import connection
 from tondo.app.surface.connection import Connection
 from tondo.features.reading.files import data_files

@@ -20,10 +20,10 @@ from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
 from tondo.app.data.service.prediction_table import family_table
 from tondo.app.deployments.service.explaining import logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.operations import resources
 from tondo.app.operations.declaring import Operation, here
 from tondo.app.operations.permissions import refuse_without, without_names
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.run_ids import allocate_run_id
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.naming import did_you_mean

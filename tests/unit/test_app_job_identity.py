@@ -29,12 +29,12 @@ from tondo.app.catalog.store import Put
 from tondo.app.control.client import whoami
 from tondo.app.control.service import ControlService
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
-from tondo.app.platform.change_record import recorded_changes
-from tondo.app.platform.cluster import Cluster, write_cluster
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.jobs import open_user_jobs
-from tondo.app.platform.settings import SUBMITTER_VARIABLE, load_settings
-from tondo.app.platform.submitters import Delegate, job_token, submitter_for, variables_for
+from tondo.app.installation.audit_log.record import recorded_changes
+from tondo.app.installation.cluster import Cluster, write_cluster
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.jobs.ray_jobs import open_user_jobs
+from tondo.app.installation.jobs.submitters import Delegate, job_token, submitter_for, variables_for
+from tondo.app.installation.settings import SUBMITTER_VARIABLE, load_settings
 from tondo.app.runs.service import training
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot

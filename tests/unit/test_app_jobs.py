@@ -12,9 +12,17 @@ import pytest
 from tests.loopback import answering
 from tondo.app.diagnostics.service.status import _actor_states
 from tondo.app.errors import Unavailable
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.job_outcomes import Outcome, outcome
-from tondo.app.platform.jobs import failure, follow, forget, open_jobs, stop, stop_chores, submit
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.jobs.outcomes import Outcome, outcome
+from tondo.app.installation.jobs.ray_jobs import (
+    failure,
+    follow,
+    forget,
+    open_jobs,
+    stop,
+    stop_chores,
+    submit,
+)
 
 
 def test_who_leaves_a_cluster_leaves_no_chore() -> None:

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import tondo
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.features.errors import BadInput
 from tondo.features.offline import staged_join
 from tondo.features.offline.dated_spine import Dates, write_dated_spine

@@ -8,7 +8,7 @@ import tondo as python_api
 from tests.conftest import Tondo
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Put
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 
 def test_an_unknown_project_is_a_warning(tondo: Tondo, caplog: pytest.LogCaptureFixture) -> None:

@@ -18,8 +18,8 @@ from tests.conftest import ROOT, Tondo
 from tests.servers.process import missing
 from tondo.app.cluster.service.kubernetes.export import Written, export
 from tondo.app.errors import SettingsError
-from tondo.app.platform import node_environment
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation import node_environment
+from tondo.app.installation.settings import load_settings
 from tondo.serving.environment import serve_environment
 
 KUBERAY = "github.com/ray-project/kuberay/ray-operator@v1.5.0"

@@ -15,7 +15,7 @@ from tests.unit.conftest import create_table
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Put
 from tondo.app.data.service.lake import maintain, needed_snapshots, tables
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.times import written
 from tondo.features.durations import DAY
 from tondo.features.errors import NotFound

@@ -9,8 +9,8 @@ import pytest
 from tondo.app.audit.service import log
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.store import Put
-from tondo.app.platform.change_record import put_on_record
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.audit_log.record import put_on_record
+from tondo.app.installation.compose import open_platform
 from tondo.features.durations import SECOND
 from tondo.features.testing import ManualClock
 

@@ -7,9 +7,9 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
+from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.service import served_rows
 from tondo.app.monitoring.service.input_ledger import InputLedger
-from tondo.app.platform.compose import open_platform
 from tondo.features.durations import DAY, HOUR, SECOND
 from tondo.features.testing import ManualClock
 

@@ -34,16 +34,16 @@ from tondo.app.cluster.service.up import up
 from tondo.app.diagnostics.service.doctor import Finding, examine
 from tondo.app.diagnostics.service.status import Live, _actors, _serving, status
 from tondo.app.errors import Conflict, DamagedData, Unavailable
-from tondo.app.platform.cluster import (
+from tondo.app.installation.cluster import (
     Cluster,
     read_cluster,
     running_cluster,
     same_process,
     write_cluster,
 )
-from tondo.app.platform.compose import Platform, open_platform, platform_at
-from tondo.app.platform.home import Home
-from tondo.app.platform.settings import CLUSTER_VARIABLE
+from tondo.app.installation.compose import Platform, open_platform, platform_at
+from tondo.app.installation.home import Home
+from tondo.app.installation.settings import CLUSTER_VARIABLE
 from tondo.features.library import Library
 
 
@@ -230,7 +230,7 @@ signal.pause()
 UP = """
 import sys
 from tondo.app.lifecycle import head, up
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 head.head_command = lambda _: [sys.executable, "-c", sys.argv[1]]
 up.ensure_token = lambda: None

@@ -15,9 +15,9 @@ from tests.unit.conftest import create_table, times
 from tondo.app.cluster.service.replica import Loader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.service.drift import check_drift
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
 from tondo.features.durations import DAY, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.serving.models.desired import DesiredModel

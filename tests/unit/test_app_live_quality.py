@@ -19,9 +19,9 @@ from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions, tables_of
 from tondo.app.deployments.service.rollouts import check_outcomes
 from tondo.app.errors import NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.service.live_quality import Period, live_quality
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.testing import ManualClock
 from tondo.training import scores

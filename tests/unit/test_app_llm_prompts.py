@@ -13,10 +13,10 @@ import pytest
 from tests.gateway_world import Received, Wire, chat_completion, open_test_gateway
 from tests.served_gateway import served
 from tondo.app.cli import run
+from tondo.app.installation.cluster import Cluster, write_cluster
+from tondo.app.installation.settings import load_settings
 from tondo.app.llm.service.answers import AnswerLog
 from tondo.app.llm.service.batch import BatchAnswers, RowRequest
-from tondo.app.platform.cluster import Cluster, write_cluster
-from tondo.app.platform.settings import load_settings
 from tondo.genai_gateway.keys import Caller
 from tondo.genai_gateway.prompts.store import PromptStore
 from tondo.genai_gateway.prompts.template import read_template

@@ -12,7 +12,7 @@ from tests.learnt import learnt
 from tests.unit.test_app_downtime import door
 from tests.unit.test_app_explaining import served
 from tondo.app.diagnostics.service.logs import earlier_run_warnings, lines_in
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import HOUR, SECOND
 from tondo.training.trainers.xgboost import LocalTrainer

@@ -11,9 +11,9 @@ import pytest
 
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.store import Put
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
 from tondo.app.monitoring.service.model_health import model_health
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY
 from tondo.training.gallery import Lineage, Metric, ModelVersion

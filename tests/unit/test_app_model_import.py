@@ -23,7 +23,7 @@ from tests.unit.test_training_generated_models import (
     table_of,
     written_project,
 )
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.training.scores import auc
 
 pytestmark = pytest.mark.usefixtures("no_plots")

@@ -7,7 +7,7 @@ from typing import Any
 
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Catalog, Put
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 
 def test_a_check_that_fails_stops_no_other(tondo: Any, applied: Path) -> None:

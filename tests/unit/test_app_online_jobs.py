@@ -16,9 +16,9 @@ from tests.unit.conftest import create_table
 from tondo.app.data.service.ingest import put_in
 from tondo.app.data.service.online import get_online, land, materialize
 from tondo.app.errors import Conflict, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.service.served_check import check, record_of
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
 from tondo.features import (
     Entity,
     FeatureService,

@@ -22,9 +22,9 @@ from tondo.app.api.application import build_app
 from tondo.app.audit.service.log import changes as audit_log
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Put
-from tondo.app.platform import jobs
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.submitters import Submitter, variables_for
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.jobs import ray_jobs as jobs
+from tondo.app.installation.jobs.submitters import Submitter, variables_for
 from tondo.app.runs.service.request import RunRequest, keep_request
 from tondo.features import BadInput, NotFound
 
@@ -136,7 +136,7 @@ def test_a_subprocess_with_its_own_environment_acts_as_the_submitter(tondo_home:
     """It finds the submitter in the environment of the job's process."""
     open_platform().keys().create("ann", role="viewer")
     variables = variables_for(Submitter("key:ann", str(tondo_home), "http://127.0.0.1:1"))
-    child = "from tondo.app.platform.submitters import *; print(current_submitter().name)"
+    child = "from tondo.app.installation.jobs.submitters import *; print(current_submitter().name)"
     job = (
         "import os, subprocess, sys;"
         "kept = {k: v for k, v in os.environ.items() if k in ('PATH', 'PYTHONPATH')};"

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from tondo.app.errors import Conflict
-from tondo.app.platform import other_nodes
-from tondo.app.platform.home import Home
-from tondo.app.platform.other_nodes import (
+from tondo.app.installation import other_nodes
+from tondo.app.installation.home import Home
+from tondo.app.installation.other_nodes import (
     Follower,
     Publisher,
     beside,

@@ -15,7 +15,7 @@ from tests.unit.test_app_plan import edit
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.errors import Conflict
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import MemoryGallery

@@ -24,9 +24,9 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.alerts.service.outages import Outages
 from tondo.app.catalog.resources import of_definition
 from tondo.app.catalog.store import Put
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.home import LEAST_FREE
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import LEAST_FREE
+from tondo.app.installation.settings import load_settings
 from tondo.features import Source
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.testing import ManualClock

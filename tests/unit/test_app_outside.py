@@ -12,8 +12,8 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.app.diagnostics.service.next_step import next_command
+from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.service.freshness import freshness_of
-from tondo.app.platform.compose import open_platform
 
 DEFINITIONS = """from datetime import datetime
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tondo.app.cluster.policy.reconcile import Desired, Observed, StartActor, StopActor, reconcile
 from tondo.app.cluster.service.up import check_nodes
 from tondo.app.errors import Conflict
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.settings import load_settings
 from tondo.app.streams.policy.placement import crowded, emptiest
 
 NODES = st.sets(st.sampled_from("abcde"), min_size=1)

@@ -24,7 +24,7 @@ from tests.unit.conftest import DEPLOYMENT, times
 from tests.unit.test_app_unapplied import MODEL, MONITOR, add, resource
 from tondo.app.api.application import build_app
 from tondo.app.control.warnings.features import feature_problems
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.lost_units import lost_unit_warnings
 from tondo.app.projects.service.loading.paths import load_paths
 from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnings

@@ -17,8 +17,8 @@ from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.run_status import RUNNING, record, run_status
 from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.pruning import plan_pruning, prune
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.run_folder import at_work
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock

@@ -16,9 +16,9 @@ from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.store import Catalog, Put
 from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, Conflict, DefinitionError
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.operations.reach import Reach, role_for
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service.runs import document
 from tondo.app.runs.service.training_quota import TrainingQuotas, refuse_over_quota
 from tondo.features.definitions import Source

@@ -6,9 +6,9 @@ from pathlib import Path
 
 from tests.conftest import Tondo
 from tondo.app.alerts.service.data_alerts import skew_alerts
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.service.regular_checks import RegularChecks
 from tondo.app.monitoring.service.served_check import keep_check
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock

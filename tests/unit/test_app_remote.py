@@ -23,10 +23,10 @@ from tondo.app.api.application import build_app
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Put
 from tondo.app.errors import AppError, Unavailable
-from tondo.app.platform import work
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.http import problem
-from tondo.app.platform.work import Desk
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.http import problem
+from tondo.app.installation.jobs import work
+from tondo.app.installation.jobs.work import Desk
 from tondo.app.runs.service import training
 from tondo.app.runs.service.model_files import model_file
 from tondo.app.runs.service.request import RunRequest

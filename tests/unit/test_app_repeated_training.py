@@ -13,8 +13,8 @@ import pytest
 from tests.conftest import Tondo
 from tests.learnable_flights import START
 from tests.unit.conftest import create_table, times
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features.durations import MINUTE
 
 pytestmark = pytest.mark.usefixtures("no_plots")

@@ -8,7 +8,7 @@ import pytest
 
 from tests.unit.test_app_edges import up
 from tondo.app.cluster.service import up as lifecycle
-from tondo.app.platform.cluster import Cluster
+from tondo.app.installation.cluster import Cluster
 
 
 def test_only_a_running_platform_is_restarted(tondo: Any) -> None:

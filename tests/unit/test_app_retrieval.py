@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from tests.conftest import Tondo
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.features.errors import BadInput
 from tondo.features.offline.dated_spine import Dates
 from tondo.features.offline.splits import EntitySplit, entity_splits, rows_of

@@ -9,7 +9,7 @@ import pytest
 from tests.erasure_teams import apply, source
 from tondo.app.catalog.resources import make
 from tondo.app.data.service.row_retention import Limit, RowRetention
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.features.durations import DAY
 from tondo.features.library import Library
 

@@ -21,8 +21,8 @@ from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.store import Catalog, Delete, Put
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.platform.compose import Platform, open_platform
-from tondo.app.platform.job_outcomes import Outcome
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training_quota import refuse_over_quota
 from tondo.app.times import read_moment, written

@@ -28,13 +28,13 @@ from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.diagnostics.service import logs
 from tondo.app.diagnostics.service.project_status import findings, visible_rows
 from tondo.app.diagnostics.service.status import Row
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.audit_log.record import put_on_record
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.operations import data
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import SUBJECTS
-from tondo.app.platform.change_record import put_on_record
-from tondo.app.platform.compose import Platform
 from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import NotFound

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tondo.app.errors import BadInput
-from tondo.app.projects.here import project_here
+from tondo.app.installation.current_project import project_here
 from tondo.app.projects.service import sending
 from tondo.app.projects.service.sending import packed, unpack
 

@@ -9,9 +9,9 @@ from tondo.app.alerts.policy.findings import Unknown
 from tondo.app.alerts.policy.outages import Stopped, part_findings
 from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.cluster.service.optional_services import _resume, resume_services
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.compose import open_platform
-from tondo.app.platform.services import GATEWAY, MLFLOW, set_started, started_services
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.compose import open_platform
+from tondo.app.installation.services import GATEWAY, MLFLOW, set_started, started_services
 from tondo.features.durations import MINUTE
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.on_ray import APP

@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from tondo.app.errors import SettingsError
-from tondo.app.platform.settings import (
+from tondo.app.installation.settings import (
     CONFIGS,
     Settings,
     changed_settings,

@@ -18,7 +18,7 @@ from sklearn.linear_model import LogisticRegression
 from tests.trained import tried_here
 from tests.unit.conftest import create_table
 from tests.unit.test_app_model_import import MODEL, payments
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.features.errors import DamagedData
 from tondo.training.package.mlflow import unpacked
 

@@ -22,8 +22,8 @@ from tondo.app.access import json_requests
 from tondo.app.access.single_sign_on import Person, SingleSignOn, sign_on_info
 from tondo.app.api.callers import Callers
 from tondo.app.errors import NotFound, TondoError, Unavailable
-from tondo.app.platform.compose import open_platform
-from tondo.app.platform.settings import SignOnSettings, load_settings
+from tondo.app.installation.compose import open_platform
+from tondo.app.installation.settings import SignOnSettings, load_settings
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.testing import ManualClock
 from tondo.serving.errors import Unauthorized

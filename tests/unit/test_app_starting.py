@@ -12,7 +12,7 @@ import pytest
 import tondo
 from tests.conftest import ROOT, Tondo
 from tondo.app.diagnostics.service.next_step import next_command
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.app.starter.service.templates import STARTERS, make_project
 
 pytestmark = pytest.mark.usefixtures("no_plots")

@@ -17,8 +17,8 @@ from tondo.app.data.service.online import get_online
 from tondo.app.data.service.online import materialize as bring_online
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.processors import streamed_source
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, days
 from tondo.features import sum as total

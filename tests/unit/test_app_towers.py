@@ -21,11 +21,11 @@ from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.validation import PackageValidator
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.models.service.compressing import compress
 from tondo.app.monitoring.service.served_check import check
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
 from tondo.features import (
     Entity,
     FeatureService,

@@ -20,7 +20,7 @@ from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import Tracking
 from tondo.app.api.tracking.recording import record_ended
 from tondo.app.api.tracking.workspaces import workspace_of
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 RUN = {
     "info": {"run_id": "a1", "experiment_id": "7", "run_name": "wise-owl", "status": "FINISHED",

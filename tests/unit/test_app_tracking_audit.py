@@ -12,7 +12,7 @@ import pytest
 from tondo.app.access.roles import Identity, Role
 from tondo.app.audit.service.log import changes
 from tondo.app.audit.service.visibility import visible_entries
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 SCRIPT = """
 import os
@@ -25,7 +25,7 @@ from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import Tracking
 from tondo.app.api.tracking.recording import record_ended
 from tondo.app.api.tracking.server import open_server
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 platform = open_platform()
 server, refusals = open_server(platform.home.tracking), Refusals(platform)

@@ -19,7 +19,7 @@ from tondo.app.api.callers import Callers
 from tondo.app.api.refusals import Refusals
 from tondo.app.api.tracking.entrance import Tracking
 from tondo.app.api.tracking.server import open_server
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 
 platform, ended = open_platform(), []
 platform.home.make()

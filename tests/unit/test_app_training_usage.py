@@ -20,7 +20,7 @@ from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.catalog.store import Put
 from tondo.app.control.client import control
 from tondo.app.errors import Conflict
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.quotas.policy.usage import Used, spent
 from tondo.app.runs.service.compute_usage import USAGE_FILE, metered, saved_usage, unrecorded_usage
 from tondo.app.runs.service.run_folder import at_work

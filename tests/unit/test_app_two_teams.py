@@ -40,10 +40,10 @@ from tondo.app.api.tracking.entrance import Tracking
 from tondo.app.api.tracking.recording import record_ended
 from tondo.app.audit.service.log import changes as audit_log
 from tondo.app.errors import TondoError
+from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.jobs import ray_jobs as jobs
 from tondo.app.operations.declaring import is_body
 from tondo.app.operations.tools import TOOLS
-from tondo.app.platform import jobs
-from tondo.app.platform.compose import Platform, open_platform
 from tondo.app.runs.service import training
 from tondo.app.times import written
 

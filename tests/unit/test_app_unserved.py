@@ -18,8 +18,8 @@ from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.deployments.policy.state_machine import outage_of
 from tondo.app.diagnostics.service import service_levels
 from tondo.app.diagnostics.service.status import _deployment
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.running import alerts
-from tondo.app.platform.compose import Platform
 from tondo.features.durations import HOUR, MINUTE
 
 

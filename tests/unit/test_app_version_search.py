@@ -6,7 +6,7 @@ import pytest
 
 import tondo as python_api
 from tests.conftest import Tondo
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.training.gallery import Lineage, Metric, ModelVersion
 
 FAMILY = "shop.fraud"

@@ -18,8 +18,8 @@ from tondo.app.catalog.view_versions import Defined, readers_in
 from tondo.app.data.service.online import bring_online
 from tondo.app.errors import BadInput, DefinitionError, NotFound
 from tondo.app.experiments.policy.arms import RUNNING, Course, status_of_course, stopped
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
 from tondo.features import (
     Entity,
     FeatureService,

@@ -9,7 +9,7 @@ import pytest
 
 from tondo.app.diagnostics.service.status import _leaving
 from tondo.app.errors import NotFound, Unavailable
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.app.resources.service.waiting import wait_until_deleted
 from tondo.serving.arms.split import CURRENT
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state

@@ -13,10 +13,10 @@ import tondo.features as f
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Put
 from tondo.app.errors import NotFound
+from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.service.watched_version import watched_version
-from tondo.app.platform.compose import open_platform
 from tondo.features.durations import DAY, HOUR
 from tondo.features.library import Library
 from tondo.features.plan import resolve

@@ -20,7 +20,7 @@ from tondo.app.audit.service.log import NOW, START, changes_since, follow
 from tondo.app.catalog.resources import Resource, Status
 from tondo.app.catalog.store import Catalog, Put
 from tondo.app.errors import BadInput, Conflict
-from tondo.app.platform.compose import Platform, open_platform
+from tondo.app.installation.compose import Platform, open_platform
 from tondo.training.gallery import ModelVersion, SqliteGallery
 
 

@@ -13,7 +13,7 @@ import yaml
 from tondo.app.catalog.resources import WRITTEN, make, read_yaml
 from tondo.app.catalog.specs import readable_spec
 from tondo.app.errors import BadInput, SettingsError
-from tondo.app.platform.settings import load_settings
+from tondo.app.installation.settings import load_settings
 from tondo.app.projects.service.loading.field_warnings import field_warnings
 
 ARMS, PARTS = [{"name": "a"}, {"name": "b"}], [{"name": n, "model": "m"} for n in "ab"]

@@ -11,11 +11,11 @@ import yaml
 
 from tondo.app.catalog.resources import read_yaml
 from tondo.app.errors import BadInput, TondoError
+from tondo.app.installation.current_project import project_here
+from tondo.app.installation.settings import CONFIGS, changed_settings, recorded_settings
 from tondo.app.llm.service.assembly import load_config
 from tondo.app.llm.service.evaluation import Grading, read_cases
 from tondo.app.llm.service.prompt_files import read_prompt, read_schema
-from tondo.app.platform.settings import CONFIGS, changed_settings, recorded_settings
-from tondo.app.projects.here import project_here
 from tondo.app.projects.service.training_settings import read_settings
 from tondo.features.yaml_text import read_yaml_text, typed
 from tondo.genai_gateway.prompts.template import read_template

@@ -10,7 +10,7 @@ import tondo
 from examples.prompts.prepare import prepare
 from tests.conftest import ROOT
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.training.package import load_package
 
 QUESTIONS = {

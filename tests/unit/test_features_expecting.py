@@ -10,7 +10,7 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.app.alerts.service.expected_data import expectation_alerts
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.features import (
     DefinitionError,
     Entity,

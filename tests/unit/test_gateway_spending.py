@@ -12,11 +12,11 @@ import pytest
 
 from tests.gateway_exchange import asking, exchange
 from tests.gateway_world import chat, chat_completion
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.compose import open_platform
+from tondo.app.installation.gateway_home import LlmHome
+from tondo.app.installation.home import Home
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.llm.service.spending import accounts
-from tondo.app.platform.compose import open_platform
-from tondo.app.platform.home import Home
 from tondo.genai_gateway.clock import SECOND
 from tondo.genai_gateway.conversation import Usage
 from tondo.genai_gateway.records.audit import AuditFile

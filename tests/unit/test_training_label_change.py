@@ -10,7 +10,7 @@ import pytest
 
 from tests.learnable_flights import MINUTE, START
 from tests.unit.conftest import times
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.features import FeatureService, RequestView, col
 from tondo.features.library import Library
 from tondo.features.offline.join import local_join

@@ -9,9 +9,9 @@ from typing import Literal, get_args
 from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.version_facts import AlertKind
-from tondo.app.control.row_values import without_row_values
 from tondo.app.deployments.policy.checks import projects_in, served_models
 from tondo.app.errors import TondoError
+from tondo.app.row_values import without_row_values
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.features.durations import DAY, MINUTE
 

@@ -37,7 +37,7 @@ from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import control, whoami
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import written

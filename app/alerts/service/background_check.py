@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
 from tondo.app.alerts.policy.findings import NOT_YET, Unknown, failure_of
-from tondo.app.control.retries import backoff
+from tondo.app.retries import backoff
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND, duration
 

@@ -11,7 +11,7 @@ from typing import get_args
 
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.catalog.version_facts import AlertKind
-from tondo.app.control.small_database import transaction
+from tondo.app.installation.small_database import transaction
 from tondo.features.durations import DAY
 
 _KEPT = 30 * DAY

@@ -10,7 +10,7 @@ import orjson
 
 from tondo.app.alerts.policy.findings import NOT_YET, Alert, Unknown
 from tondo.app.alerts.policy.outages import CHECKS
-from tondo.app.platform.job_files import write_whole
+from tondo.app.installation.jobs.files import write_whole
 from tondo.features.durations import MINUTE
 
 PATIENCE = 2 * MINUTE

@@ -9,10 +9,10 @@ from tondo.app.alerts.policy.findings import Alert, Finding, Unknown, failure_of
 from tondo.app.catalog.specs import Slo
 from tondo.app.deployments.policy.checks import projects_in, served_models, services_of
 from tondo.app.errors import DefinitionError, NotFound
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.freshness import freshness_of
 from tondo.app.monitoring.service.regular_checks import failed_attempts
 from tondo.app.monitoring.service.served_check import latest_check
-from tondo.app.platform.compose import Platform
 from tondo.features.durations import duration
 from tondo.features.plan import resolve
 from tondo.features.sources import Source

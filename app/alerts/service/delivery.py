@@ -20,7 +20,7 @@ from tondo.app.alerts.service.receivers import (
     receivers_of,
 )
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.durations import DAY, MINUTE
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tondo.app.alerts.policy.findings import Alert, Finding, failure_of
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.durations import DAY, duration
 from tondo.features.expecting import Expect
 from tondo.features.offline.ingest import dead_letter_name

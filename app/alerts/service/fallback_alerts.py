@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, Unknown
 from tondo.app.catalog.resources import Resource
 from tondo.app.deployments.policy.checks import served_models
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.serving.models.fallback_counts import FallbackUse
 
 _ENOUGH = 10

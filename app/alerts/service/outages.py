@@ -14,8 +14,8 @@ from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, r
 from tondo.app.alerts.service.service_health import ServiceCheck
 from tondo.app.cluster.service.loop.plane import stream_actors
 from tondo.app.data.service.published_tables import PublishedTables
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.home import LEAST_FREE
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import LEAST_FREE
 from tondo.app.streams.service.workers import running_workers, worker_health
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.errors import FeatureError

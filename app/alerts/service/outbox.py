@@ -10,8 +10,8 @@ from typing import Any
 
 import orjson
 
-from tondo.app.control.retries import backoff
-from tondo.app.control.small_database import transaction
+from tondo.app.installation.small_database import transaction
+from tondo.app.retries import backoff
 from tondo.features.durations import MINUTE, SECOND
 
 AlertData = Mapping[str, Any]

@@ -14,7 +14,7 @@ from tondo.app.alerts.service import channels
 from tondo.app.alerts.service.channels import DeliveryError
 from tondo.app.alerts.service.outbox import AlertData
 from tondo.app.errors import SettingsError
-from tondo.app.platform.settings import AlertSettings
+from tondo.app.installation.settings import AlertSettings
 
 UNREADABLE = "unreadable"
 """The key of the receiver that stands in for a file that cannot be read."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 from tondo.app.alerts.policy.findings import Unknown
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.services import SERVICES, Service, started_services
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.services import SERVICES, Service, started_services
 from tondo.features.durations import MINUTE
 
 _GRACE = 2 * MINUTE

@@ -14,9 +14,9 @@ from tondo.app.api.recent_metrics import Line
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import PHASE
 from tondo.app.errors import NotFound
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.acting import results
 from tondo.app.monitoring.service.input_ledger import InputLedger, Seen
-from tondo.app.platform.compose import Platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import read_moment
 from tondo.features.durations import DAY, MINUTE

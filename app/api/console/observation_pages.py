@@ -20,11 +20,11 @@ from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.catalog.documents import document_of
 from tondo.app.diagnostics.service.dashboards import known_metrics
 from tondo.app.errors import NotFound
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.operations import gateway
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data
-from tondo.app.platform.compose import Platform
 
 routes = Routes("Console")
 _PAGE = 50

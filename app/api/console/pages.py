@@ -30,6 +30,7 @@ from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.diagnostics.service.service_levels import ModelLevels, measured, unhealthy
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments.service.page import report_page
+from tondo.app.installation.compose import Platform
 from tondo.app.models.service.versions import find_version, on_record
 from tondo.app.operations import features as feature_operations
 from tondo.app.operations import models as model_routes
@@ -40,7 +41,6 @@ from tondo.app.operations.permissions import Data, seen
 from tondo.app.operations.resources import own_events
 from tondo.app.operations.subjects import families_in, family_home, homes_in
 from tondo.app.operations.trainings import list_runs
-from tondo.app.platform.compose import Platform
 from tondo.app.slo.policy.service_levels import RECENT, percent
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.streams.service.overview import dead_letters

@@ -10,8 +10,8 @@ from typing import Any
 import orjson
 
 from tondo.app.access.roles import EVERYWHERE
-from tondo.app.platform.change_record import MLFLOW, Attempt
-from tondo.app.platform.changes import FAILED
+from tondo.app.installation.audit_log.entries import FAILED
+from tondo.app.installation.audit_log.record import MLFLOW, Attempt
 
 _ROUTE = re.compile(r"/api/2\.0/mlflow[/-](?P<area>[\w-]+)/?(?P<rest>.*)", re.DOTALL)
 _READS = re.compile(

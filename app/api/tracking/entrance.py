@@ -24,9 +24,9 @@ from tondo.app.api.tracking.audit import entry_of, is_logging, is_read, json_obj
 from tondo.app.api.tracking.default_experiment import NAME, with_default_experiment
 from tondo.app.api.tracking.workspaces import workspace_of
 from tondo.app.errors import BadInput, NotFound, TondoError
+from tondo.app.installation.audit_log.record import MLFLOW, on_record
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import refuse_without
-from tondo.app.platform.change_record import MLFLOW, on_record
-from tondo.app.platform.compose import Platform
 from tondo.serving.refusals import Refusal, is_denial
 from tondo.serving.web.access import refuse_other_names
 from tondo.serving.web.problem import reason_of, status_of

@@ -17,9 +17,9 @@ from tondo.app.api.tracking.entrance import PREFIX, Tracking
 from tondo.app.api.tracking.recording import record_ended
 from tondo.app.api.tracking.server import open_server
 from tondo.app.backup.service.standby import at_home
-from tondo.app.platform.home import Home
-from tondo.app.platform.other_nodes import beside
-from tondo.app.platform.services import MLFLOW
+from tondo.app.installation.home import Home
+from tondo.app.installation.other_nodes import beside
+from tondo.app.installation.services import MLFLOW
 from tondo.features.ray_internals import await_proxies, listen_on_own_address, serve_applications
 
 APP = MLFLOW.application

@@ -9,7 +9,7 @@ from typing import Any
 from tondo.app.catalog.run_status import CANCELLED, FAILED, SUCCEEDED, run_status
 from tondo.app.control.client import control, whoami
 from tondo.app.errors import TondoError
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.runs import record_run
 from tondo.features.durations import MILLISECOND
 

@@ -26,9 +26,15 @@ from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.store import PHASE, Catalog, Event
 from tondo.app.control.service import KEY
 from tondo.app.errors import BadInput, Conflict, DamagedData
-from tondo.app.platform.change_record import MLFLOW, PLATFORM, lines_after, recorded_changes, settle
-from tondo.app.platform.changes import ACCESS, Change
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.entries import ACCESS, Change
+from tondo.app.installation.audit_log.record import (
+    MLFLOW,
+    PLATFORM,
+    lines_after,
+    recorded_changes,
+    settle,
+)
+from tondo.app.installation.compose import Platform
 from tondo.app.times import read_length, read_moment, written
 from tondo.genai_gateway.records.chain import last_line, verify_audit
 from tondo.training.gallery import Audit, AuditEntry

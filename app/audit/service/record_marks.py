@@ -9,8 +9,8 @@ from pathlib import Path
 import orjson
 
 from tondo.app.control.client import control
-from tondo.app.platform.change_record import PLATFORM
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.record import PLATFORM
+from tondo.app.installation.compose import Platform
 from tondo.genai_gateway.records.chain import last_line
 
 MARK = "mark"

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from tondo.app.platform.change_record import record_refusals
-from tondo.app.platform.compose import Platform, platform_at
-from tondo.app.platform.other_nodes import beside
+from tondo.app.installation.audit_log.record import record_refusals
+from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.other_nodes import beside
 from tondo.serving.refusals import Refusal
 
 

@@ -10,7 +10,7 @@ from tondo.app.automation.service.feed import course_of
 from tondo.app.catalog import run_status
 from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.store import PHASE, Catalog, Event
-from tondo.app.platform.changes import (
+from tondo.app.installation.audit_log.entries import (
     ACCESS,
     CANCELLED,
     DONE,

@@ -7,10 +7,10 @@ import re
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.ownership import OwnershipHistory
 from tondo.app.control.service import KEY
+from tondo.app.installation.audit_log.record import MLFLOW
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.audit_entries import as_seen_by
 from tondo.app.operations.permissions import Data
-from tondo.app.platform.change_record import MLFLOW
-from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.request import family_of
 from tondo.app.times import read_moment
 from tondo.serving.web.project_keys import project_of_key

@@ -9,7 +9,7 @@ from tondo.app.catalog.cron import times_between
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.run import Advance

@@ -14,20 +14,20 @@ from tondo.app.alerts.policy.outages import MAINTENANCE, SNAPSHOTS
 from tondo.app.catalog.deployment_status import IN_STAGE
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.retries import backoff
 from tondo.app.errors import Unavailable
 from tondo.app.experiments.policy.arms import RUNNING
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.home import Home
-from tondo.app.platform.job_outcomes import Outcome
-from tondo.app.platform.job_records import (
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.jobs.outcomes import Outcome
+from tondo.app.installation.jobs.ray_jobs import chores_started_before
+from tondo.app.installation.jobs.records import (
     JobKind,
     JobRecord,
     clear_record,
     read_records,
     write_record,
 )
-from tondo.app.platform.jobs import chores_started_before
+from tondo.app.retries import backoff
 from tondo.features.durations import HOUR, MINUTE
 
 _RETRY, _LONGEST_PAUSE = MINUTE, 30 * MINUTE

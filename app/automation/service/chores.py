@@ -14,11 +14,11 @@ from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.retries import backoff
 from tondo.app.deployments.policy.rollout import stage_at
 from tondo.app.experiments.policy.arms import RUNNING, course_of
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.jobs import open_jobs
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.ray_jobs import open_jobs
+from tondo.app.retries import backoff
 from tondo.app.runs.service.run_folder import is_at_work
 from tondo.app.runs.service.runs import without_process
 from tondo.features.clock import Clock

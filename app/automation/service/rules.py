@@ -32,8 +32,8 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.version_facts import facts_of
 from tondo.app.control.service import ControlService
 from tondo.app.errors import NotFound, TondoError, Unavailable
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, RetrainingPolicy, too_early
-from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.request import new_run_id
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND

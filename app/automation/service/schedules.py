@@ -34,7 +34,7 @@ from tondo.app.catalog.run_status import (
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import TondoError
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas

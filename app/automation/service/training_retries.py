@@ -9,8 +9,8 @@ from pathlib import Path
 from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.run_status import FAILED, PENDING, ended, failure_detail, record, run_status
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.retries import backoff
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
+from tondo.app.retries import backoff
 from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas

@@ -12,9 +12,9 @@ from tondo.app.catalog.resources import Condition, Status, Stored
 from tondo.app.catalog.run_status import FAILED, SUCCEEDED
 from tondo.app.catalog.specs import ScheduleSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.retries import backoff
 from tondo.app.errors import TondoError
-from tondo.app.platform.job_outcomes import Outcome
+from tondo.app.installation.jobs.outcomes import Outcome
+from tondo.app.retries import backoff
 from tondo.app.times import read_moment, written
 from tondo.features.clock import Clock
 from tondo.features.durations import HOUR, MINUTE

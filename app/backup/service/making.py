@@ -27,9 +27,9 @@ from tondo.app.backup.service.copying import (
 )
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.home import Home
-from tondo.app.platform.settings import Settings
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.settings import Settings
 from tondo.app.times import written
 from tondo.features.clock import Clock
 from tondo.features.errors import TondoError

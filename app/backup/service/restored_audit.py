@@ -23,9 +23,16 @@ from tondo.app.audit.service.rows import later_outcomes, of_entry, of_event, wit
 from tondo.app.backup.service.copying import Record
 from tondo.app.backup.service.restoring import Data, report_row
 from tondo.app.control.service import KEY
-from tondo.app.platform.change_record import PLATFORM, settle
-from tondo.app.platform.changes import ACCESS, DONE, INTERRUPTED, NOT_RECORDED, RUNNING, Change
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.entries import (
+    ACCESS,
+    DONE,
+    INTERRUPTED,
+    NOT_RECORDED,
+    RUNNING,
+    Change,
+)
+from tondo.app.installation.audit_log.record import PLATFORM, settle
+from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import TondoError
 from tondo.genai_gateway.records.chain import chained_line, last_line, verify_audit

@@ -24,9 +24,9 @@ from tondo.app.backup.service.copying import (
 )
 from tondo.app.backup.service.erased import undone_erasures
 from tondo.app.errors import Conflict, DamagedData, Unavailable
-from tondo.app.platform.change_record import PLATFORM, record_failure, recorded_changes
-from tondo.app.platform.changes import UNSUCCESSFUL
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.entries import UNSUCCESSFUL
+from tondo.app.installation.audit_log.record import PLATFORM, record_failure, recorded_changes
+from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import TondoError
 from tondo.features.offline.lake_place import CATALOG

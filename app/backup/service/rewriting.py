@@ -29,7 +29,7 @@ from tondo.app.backup.service.stored import (
     replace_stored,
 )
 from tondo.app.errors import TondoError
-from tondo.app.platform.compose import Platform, platform_at
+from tondo.app.installation.compose import Platform, platform_at
 from tondo.features.storage import open_storage
 
 Data = dict[str, Any]

@@ -25,9 +25,9 @@ from tondo.app.backup.service.copying import (
     write_record,
 )
 from tondo.app.backup.service.stored import FILES, backups_on, remove_old, store_record
-from tondo.app.platform.compose import Platform, platform_at
-from tondo.app.platform.other_nodes import moving
-from tondo.app.platform.settings import lacking_for_nodes
+from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.other_nodes import moving
+from tondo.app.installation.settings import lacking_for_nodes
 from tondo.app.times import written
 from tondo.features.storage import Storage, open_storage
 from tondo.serving.logs import log_as_json

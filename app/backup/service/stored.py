@@ -14,7 +14,7 @@ from pathlib import Path
 from tondo.app.backup.service.copying import DIGESTS, HOME, RECORD, digests_in, read_digests
 from tondo.app.backup.service.making import Backup, Report, back_up, existing_home
 from tondo.app.errors import DamagedData, NotFound
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.storage import Storage, open_storage
 from tondo.training.gallery.lock import WriterLock
 

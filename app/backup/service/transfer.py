@@ -10,8 +10,8 @@ from pathlib import Path
 from tondo.app.backup.service.copying import stamp
 from tondo.app.catalog.store import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.platform.change_record import PLATFORM, on_record
-from tondo.app.platform.compose import Platform, copy_tables
+from tondo.app.installation.audit_log.record import PLATFORM, on_record
+from tondo.app.installation.compose import Platform, copy_tables
 
 Report = Callable[[str, int, int], None]
 

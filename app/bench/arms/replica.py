@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 import uvicorn
 
 from tondo.app.cluster.service.replica import make_replica
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.serving.monitoring.metrics import NO_LABELS
 from tondo.serving.replica import settle
 from tondo.serving.web.response_buffering import answer_in_one_write

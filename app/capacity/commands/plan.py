@@ -69,7 +69,7 @@ def capacity(
     from tondo.app.capacity.service.prices import load_prices
     from tondo.app.capacity.service.serving import FEATURES, VIEWS
     from tondo.app.capacity.service.workload import Workload
-    from tondo.app.platform.settings import load_settings
+    from tondo.app.installation.settings import load_settings
     from tondo.app.times import read_duration
 
     settings = load_settings()

@@ -10,7 +10,7 @@ from typing import Any
 import orjson
 
 from tondo.app.errors import BadInput
-from tondo.app.platform.settings import CONFIGS
+from tondo.app.installation.settings import CONFIGS
 
 _DEFAULTS = CONFIGS / "capacity" / "measured.json"
 _HINT = "Write one with tondo bench NAME --json FILE."

@@ -20,7 +20,7 @@ from tondo.app.capacity.service.nodes import (
 from tondo.app.capacity.service.prices import Prices
 from tondo.app.capacity.service.serving import Replicas, plan_replicas
 from tondo.app.capacity.service.workload import Workload
-from tondo.app.platform.settings import ServingSettings, Settings
+from tondo.app.installation.settings import ServingSettings, Settings
 
 _RAY_NODES = 2_000
 """https://github.com/ray-project/ray/blob/master/release/benchmarks/README.md"""

@@ -21,7 +21,7 @@ def kubernetes(
     """Write manifests for KubeRay and a Dockerfile from the settings."""
     from tondo.app.cluster.service.kubernetes.export import export, head_redis
     from tondo.app.cluster.service.kubernetes.pod_settings import WEBHOOK
-    from tondo.app.platform.settings import load_settings
+    from tondo.app.installation.settings import load_settings
 
     settings = load_settings(config)
     written = export(settings, folder, image)

@@ -103,8 +103,8 @@ def env(
 
     For a shell: eval "$(tondo env)".
     """
-    from tondo.app.platform.node_environment import machine_environment
-    from tondo.app.platform.settings import load_settings
+    from tondo.app.installation.node_environment import machine_environment
+    from tondo.app.installation.settings import load_settings
 
     for name, value in machine_environment(load_settings(config), config).items():
         typer.echo(f"export {name}={shlex.quote(value)}")

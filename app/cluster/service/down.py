@@ -13,9 +13,15 @@ import psutil
 from tondo.app.cluster.service.head import haproxy_folder, is_starting
 from tondo.app.cluster.service.processes import end, processes_of
 from tondo.app.errors import Unavailable
-from tondo.app.platform.change_record import PLATFORM, on_record, settle
-from tondo.app.platform.cluster import Cluster, connect, read_cluster, running_cluster, same_process
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.record import PLATFORM, on_record, settle
+from tondo.app.installation.cluster import (
+    Cluster,
+    connect,
+    read_cluster,
+    running_cluster,
+    same_process,
+)
+from tondo.app.installation.compose import Platform
 from tondo.features.ray_internals import disconnect
 
 Report = Callable[[str, int, int], None]
@@ -103,7 +109,7 @@ def _ask_to_finish(
     A step that fails does not keep the others from running.
     """
     from tondo.app.cluster.service.loop.on_ray import add_replica_counts, finish
-    from tondo.app.platform.jobs import open_user_jobs, stop_chores
+    from tondo.app.installation.jobs.ray_jobs import open_user_jobs, stop_chores
     from tondo.app.slo.service.front_doors import has_reporting_doors, read_last_counts
     from tondo.app.slo.service.ledger import LevelLedger
     from tondo.serving.on_ray import end_other_services, stop_answering

@@ -17,9 +17,9 @@ from tondo.app.access.keys import write_private
 from tondo.app.access.provider_secrets import put_aside
 from tondo.app.cluster.service.ports import free_port
 from tondo.app.errors import Unavailable
-from tondo.app.platform.cluster import LOOPBACK_ONLY, Cluster, quiet_ray
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import CLUSTER_VARIABLE
+from tondo.app.installation.cluster import LOOPBACK_ONLY, Cluster, quiet_ray
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import CLUSTER_VARIABLE
 from tondo.features.child_process import importing_tondo
 from tondo.features.ray_internals import HEAD_PROGRAM
 

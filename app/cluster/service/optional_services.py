@@ -7,10 +7,10 @@ import math
 from tondo.app.alerts.policy.findings import failure_of
 from tondo.app.alerts.service.service_health import running_services
 from tondo.app.errors import DamagedData, Unavailable
-from tondo.app.platform.change_record import PLATFORM, failure_on_record, on_record
-from tondo.app.platform.cluster import Cluster, connected
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.services import GATEWAY, Service, set_started, started_services
+from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record, on_record
+from tondo.app.installation.cluster import Cluster, connected
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.services import GATEWAY, Service, set_started, started_services
 
 _RESUME_TIMEOUT_S = 300.0
 """``tondo up`` must return even if the cluster has no room for a service."""

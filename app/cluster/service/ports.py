@@ -10,7 +10,7 @@ from dataclasses import dataclass
 import psutil
 
 from tondo.app.errors import Conflict
-from tondo.app.platform.settings import Settings
+from tondo.app.installation.settings import Settings
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 import psutil
 
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.settings import CLUSTER_VARIABLE
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.settings import CLUSTER_VARIABLE
 
 # On a busy machine a killed process takes a while to disappear.
 _KILLED_S = 10.0

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.audit.service.replica_refusals import send_refusals
 from tondo.app.cluster.service.loop.plane import EVENTS
-from tondo.app.platform.cluster import NAMESPACE
-from tondo.app.platform.compose import Platform, platform_at
-from tondo.app.platform.settings import Settings
+from tondo.app.installation.cluster import NAMESPACE
+from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.settings import Settings
 from tondo.app.streams.service.event_sources import CheckedEvents
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tondo.app.cluster.service import up as lifecycle
 from tondo.app.cluster.service.optional_services import replace_running_services, resume_services
-from tondo.app.platform.change_record import PLATFORM, failure_on_record
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.compose import Platform
 
 
 def up(platform: Platform, address: str | None, report: lifecycle.Report) -> str:

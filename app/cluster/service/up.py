@@ -26,9 +26,8 @@ from tondo.app.cluster.service.head import (
 )
 from tondo.app.cluster.service.ports import check_ports
 from tondo.app.errors import Conflict, TondoError, Unavailable
-from tondo.app.platform.change_record import PLATFORM, on_record
-from tondo.app.platform.clients import missing_clients
-from tondo.app.platform.cluster import (
+from tondo.app.installation.audit_log.record import PLATFORM, on_record
+from tondo.app.installation.cluster import (
     NAMESPACE,
     Cluster,
     connect,
@@ -36,9 +35,10 @@ from tondo.app.platform.cluster import (
     running_cluster,
     write_cluster,
 )
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.other_nodes import beside, bring_near, claim, has_home, moving
-from tondo.app.platform.settings import (
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.libraries import missing_clients
+from tondo.app.installation.other_nodes import beside, bring_near, claim, has_home, moving
+from tondo.app.installation.settings import (
     Settings,
     changed_settings,
     chosen_settings,

@@ -199,7 +199,7 @@ def erase(
     from tondo.app.erasure.service.erasing import erase as erase_everywhere
     from tondo.app.erasure.service.job import subject_of
     from tondo.app.erasure.service.scope import scope_of
-    from tondo.app.platform.changes import DRY_RUN
+    from tondo.app.installation.audit_log.entries import DRY_RUN
 
     include, exclude = include or [], exclude or []
     with failures_recorded(platform()):  # without the name, which may be a misplaced key

@@ -18,7 +18,7 @@ from tondo.app.data.service.shared_tables import other_readers
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.data.service.syncing import plan_sync
 from tondo.app.errors import BadInput
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.times import read_moment
 from tondo.features.definitions import FeatureView

@@ -7,8 +7,8 @@ from typing import Any
 
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.row_retention import RowRetention
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_records import clear_record
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.records import clear_record
 from tondo.app.quotas.service.data_usage import counted_snapshots
 from tondo.app.times import written
 from tondo.features.durations import DAY, HOUR

@@ -6,9 +6,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from tondo.app.platform.cluster import Cluster, connect
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.other_nodes import without_home
+from tondo.app.installation.cluster import Cluster, connect
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.other_nodes import without_home
 from tondo.features.offline.ingest import IngestReport, ingest
 from tondo.features.offline.join import (
     Join,

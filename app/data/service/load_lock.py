@@ -6,7 +6,7 @@ import fcntl
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.sources import Source
 

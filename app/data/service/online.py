@@ -19,8 +19,8 @@ from tondo.app.cluster.service.loop.plane import EVENTS, PREDICTIONS, stream_act
 from tondo.app.data.service.expired_rows import expired_view_remarks
 from tondo.app.data.service.old_data import old_data_remarks
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
-from tondo.app.platform.cluster import Cluster, actor_names, connect
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import Cluster, actor_names, connect
+from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import processors_here, running_actor
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library

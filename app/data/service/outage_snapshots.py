@@ -10,8 +10,8 @@ from tondo.app.catalog.view_versions import Defined
 from tondo.app.data.service.online import alone
 from tondo.app.deployments.policy.checks import policies_of
 from tondo.app.errors import Conflict, TondoError
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_records import clear_record
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.records import clear_record
 from tondo.features.definitions import FeatureView
 from tondo.features.durations import DAY
 from tondo.features.library import Library

@@ -6,7 +6,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.language.expressions import micros
 from tondo.features.offline.lake import with_table_schema

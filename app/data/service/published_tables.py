@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tondo.app.errors import BadInput
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 
 
 class PublishedTables:

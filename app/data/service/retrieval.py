@@ -11,7 +11,7 @@ from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.large_work import join_with
 from tondo.app.data.service.origins import Origin, record_origin
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import Conflict, DamagedData
 from tondo.features.library import Library

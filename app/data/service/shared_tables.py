@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.definitions import FeatureView
 from tondo.features.sources import Source
 

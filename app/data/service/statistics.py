@@ -10,8 +10,8 @@ import orjson
 
 from tondo.app.catalog.names import VIEW
 from tondo.app.errors import DamagedData
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_files import write_whole
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.files import write_whole
 from tondo.app.times import written
 from tondo.features.library import Library
 from tondo.features.offline.statistics import Moments, view_statistics

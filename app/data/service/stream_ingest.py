@@ -14,8 +14,8 @@ import pyarrow as pa
 from tondo.app.cluster.service.loop.plane import EVENTS, stream_actors
 from tondo.app.data.service.online import answered
 from tondo.app.errors import BadInput
-from tondo.app.platform.cluster import Cluster, connect
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import Cluster, connect
+from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.streams.service.event_sources import check_no_topic
 from tondo.app.streams.service.processors import processors_here, running_actor

@@ -13,10 +13,10 @@ from tondo.app.data.service.origins import MADE_BY, projects_that_made
 from tondo.app.data.service.prediction_table import family_table
 from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import of_caller
 from tondo.app.operations.reach import Reach
 from tondo.app.operations.subjects import families_in
-from tondo.app.platform.compose import Platform
 from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.features.offline.training_set import TrainingSet, training_sets
 from tondo.features.sources import DEAD_LETTERS

@@ -34,10 +34,10 @@ from tondo.app.catalog.deployment_status import (
     enter,
 )
 from tondo.app.catalog.specs import RolloutSpec
-from tondo.app.control.retries import backoff
 from tondo.app.deployments.policy import rollout_hints as hints
 from tondo.app.deployments.policy.rollout import Decision, Next, Stage, Stop, decide, stage_at
 from tondo.app.errors import Conflict
+from tondo.app.retries import backoff
 from tondo.serving.arms.evidence import Tally, merged
 from tondo.serving.arms.split import served_as
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 
 from tondo.app.data.service.served_log import ANSWERED, rows_of_request
 from tondo.app.errors import BadInput, DamagedData, NotFound
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.served_training import request_ids
 from tondo.app.times import written
 from tondo.features.naming import did_you_mean

@@ -10,8 +10,8 @@ from tondo.app.control.client import control, whoami
 from tondo.app.deployments.policy.rollout import stages
 from tondo.app.deployments.service.rollout_outcomes import compare_outcomes, latest_comparison
 from tondo.app.errors import BadInput
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_records import clear_record
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.records import clear_record
 from tondo.app.times import written
 from tondo.features.durations import duration
 

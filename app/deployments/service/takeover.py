@@ -16,8 +16,8 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.data.service.served_log import package_behind, spine_of
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.served_rows import answers_in
-from tondo.app.platform.compose import Platform
 from tondo.features.dtypes import to_arrow
 from tondo.features.durations import DAY
 from tondo.features.language.derivation import changing_with_time

@@ -12,8 +12,8 @@ from urllib.parse import urlsplit
 import orjson
 import yaml
 
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import CONFIGS
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import CONFIGS
 
 Data = dict[str, Any]
 _FILES = CONFIGS / "monitoring"

@@ -22,10 +22,10 @@ from tondo.app.alerts.service.unchecked import unchecked
 from tondo.app.cluster.service.head import haproxy_binary
 from tondo.app.cluster.service.ports import free_port, holder, is_free, needed_ports
 from tondo.app.errors import TondoError
-from tondo.app.platform.clients import missing_clients
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.home import LEAST_FREE
-from tondo.app.platform.settings import deprecations
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import LEAST_FREE
+from tondo.app.installation.libraries import missing_clients
+from tondo.app.installation.settings import deprecations
 from tondo.features.durations import SECOND
 from tondo.features.extras import install_hint
 from tondo.features.online.store import Version

@@ -8,7 +8,7 @@ from typing import Any
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.ownership import OwnershipHistory
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.durations import SECOND
 from tondo.serving.arms.split import model_of
 from tondo.serving.web.access import subject_of

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
-from tondo.app.platform.cluster import Cluster, connect
+from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import written
 from tondo.features.durations import SECOND
@@ -19,7 +19,7 @@ from tondo.features.durations import SECOND
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
     from tondo.app.diagnostics.service.log_owners import LogAccess
-    from tondo.app.platform.compose import Platform
+    from tondo.app.installation.compose import Platform
 
 Data = dict[str, Any]
 _ABOUT = ("time", "level", "logger", "message", "node")

@@ -18,7 +18,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.online import not_online
 from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import NotFound
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.dtypes import DType, to_arrow
 from tondo.features.library import Library
 from tondo.features.plan import resolve

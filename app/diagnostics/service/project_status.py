@@ -12,10 +12,10 @@ from tondo.app.catalog.ownership import projects_by_subject
 from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, Finding
 from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, Row
 from tondo.app.errors import TondoError
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.ray_jobs import open_jobs
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.subjects import families_in, home_of
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.jobs import open_jobs
 from tondo.app.runs.service.request import job_of
 
 _NOT_RUNNING = (DOWN, "not answering", "-", "0")

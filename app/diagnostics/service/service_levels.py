@@ -22,9 +22,9 @@ from tondo.app.deployments.policy.serving_health import (
     why_unserved,
 )
 from tondo.app.errors import TondoError, Unavailable
+from tondo.app.installation.cluster import connect
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.freshness import Freshness, freshness_of
-from tondo.app.platform.cluster import connect
-from tondo.app.platform.compose import Platform
 from tondo.app.slo.policy.downtime import Downtime
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period
 from tondo.app.slo.service.ledger import LevelLedger

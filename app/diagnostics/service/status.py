@@ -16,10 +16,10 @@ from tondo.app.deployments.policy.checks import deployed_models, services_of
 from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.diagnostics.service.next_step import views_to_materialize
 from tondo.app.errors import DamagedData
-from tondo.app.platform.cluster import NAMESPACE, Cluster, connect, read_cluster
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.other_nodes import without_home
-from tondo.app.platform.services import Service, started_services
+from tondo.app.installation.cluster import NAMESPACE, Cluster, connect, read_cluster
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.other_nodes import without_home
+from tondo.app.installation.services import Service, started_services
 from tondo.features.library import Library
 from tondo.serving.arms.split import CURRENT
 from tondo.serving.capacity.dedicated_replicas import Own
@@ -133,7 +133,7 @@ def _look(platform: Platform, cluster: Cluster) -> Live | str:
 def _query(platform: Platform, cluster: Cluster) -> Live:
     from tondo.actors.control.loop import NAME
     from tondo.app.cluster.service.loop.plane import STREAM
-    from tondo.app.platform.jobs import running_jobs
+    from tondo.app.installation.jobs.ray_jobs import running_jobs
     from tondo.app.streams.service.workers import worker_health
     from tondo.serving.on_ray import app_name, own_replicas
 

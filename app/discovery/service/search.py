@@ -15,7 +15,7 @@ from tondo.app.catalog.resources import Resource, of_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.discovery.policy.words import SearchText, meant
 from tondo.app.discovery.service.index import FeatureIndex, Filters
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 

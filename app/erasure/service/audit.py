@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tondo.app.platform.change_record import PLATFORM, is_recorded, mark_recorded, on_record
-from tondo.app.platform.changes import outcome_of
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.entries import outcome_of
+from tondo.app.installation.audit_log.record import PLATFORM, is_recorded, mark_recorded, on_record
+from tondo.app.installation.compose import Platform
 
 
 def record_attempt(platform: Platform, entity: str, outcome: str, reason: str = "") -> None:

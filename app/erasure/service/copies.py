@@ -14,7 +14,7 @@ from pathlib import Path
 
 from tondo.app.data.service.origins import Origin, origins_in, projects_that_made
 from tondo.app.erasure.service.lineage import Answers, Lineage
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.offline.training_set import SPINE, schema_of
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.gallery import ModelVersion

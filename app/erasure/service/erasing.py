@@ -12,8 +12,8 @@ from tondo.app.erasure.service import job
 from tondo.app.erasure.service.audit import failures_recorded, record_attempt
 from tondo.app.erasure.service.proof import write_proof
 from tondo.app.erasure.service.scope import Scope, scope_of
-from tondo.app.platform.changes import FAILED
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.entries import FAILED
+from tondo.app.installation.compose import Platform
 from tondo.features.library import Library
 from tondo.features.subject import Subject
 

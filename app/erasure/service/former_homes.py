@@ -6,7 +6,7 @@ import glob
 import shlex
 
 from tondo.app.erasure.service.proof import key_hash, proof_of
-from tondo.app.platform.home import Home
+from tondo.app.installation.home import Home
 from tondo.features.subject import Subject
 
 

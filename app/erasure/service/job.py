@@ -27,9 +27,9 @@ from tondo.app.erasure.service.sent_projects import sent_files_with_key
 from tondo.app.erasure.service.spared import spared_paths
 from tondo.app.erasure.service.survey import Survey, longer_keys, rows_outside, surveyed
 from tondo.app.errors import BadInput
-from tondo.app.platform.change_record import PLATFORM, on_record
-from tondo.app.platform.changes import FAILED
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.entries import FAILED
+from tondo.app.installation.audit_log.record import PLATFORM, on_record
+from tondo.app.installation.compose import Platform
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.subject import Subject

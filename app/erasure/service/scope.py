@@ -20,9 +20,9 @@ from tondo.app.erasure.service.feature_values import KeyValues
 from tondo.app.erasure.service.inventory import Inventory, read_inventory
 from tondo.app.erasure.service.lineage import Answers, Lineage, Verdict
 from tondo.app.errors import BadInput, Conflict, DamagedData
-from tondo.app.platform.change_record import mark_recorded
-from tondo.app.platform.changes import REFUSED
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.entries import REFUSED
+from tondo.app.installation.audit_log.record import mark_recorded
+from tondo.app.installation.compose import Platform
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.training_set import RECORD, load_training_set

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tondo.app.erasure.service.scope import Scope, online_views
-from tondo.app.platform.home import Home
+from tondo.app.installation.home import Home
 from tondo.features.online.store import file_label
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.artifacts import LocalArtifacts

@@ -21,7 +21,7 @@ from tondo.app.erasure.service.inventory import Columns
 from tondo.app.erasure.service.raw_messages import is_in_logged_message
 from tondo.app.erasure.service.scope import Scope
 from tondo.app.errors import Conflict
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import event_ids
 from tondo.features.definitions import FeatureView
 from tondo.features.dtypes import DType, to_arrow

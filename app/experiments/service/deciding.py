@@ -17,10 +17,10 @@ from tondo.app.experiments.policy.statistics import Floats, mean_of
 from tondo.app.experiments.service.comparing import LEAST
 from tondo.app.experiments.service.report import measured, units_by_arm, why_broken
 from tondo.app.experiments.service.study import study_of
+from tondo.app.installation import entry_point
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.records import clear_record
 from tondo.app.models.service.versions import move_alias
-from tondo.app.platform import entry_point
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_records import clear_record
 from tondo.features.naming import did_you_mean
 
 Data = dict[str, Any]

@@ -31,8 +31,8 @@ from tondo.app.experiments.service.measures import (
     of_table,
 )
 from tondo.app.experiments.service.study import Study, study_of
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.live_quality import known_outcomes
-from tondo.app.platform.compose import Platform
 from tondo.app.times import written
 
 Advance = Callable[[str, int, int], None]

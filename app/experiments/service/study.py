@@ -16,7 +16,7 @@ from tondo.app.experiments.policy.arms import Course, course_in, labels_of
 from tondo.app.experiments.policy.statistics import Floats, Ints
 from tondo.app.experiments.service.exposures import Exposures, exposures, scored_by_both, unit_types
 from tondo.app.experiments.service.measures import formula_of
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.plan import ServicePlan, resolve

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from tondo.app.control.service import KEY
-from tondo.app.platform.change_record import on_record
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.audit_log.record import on_record
+from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.serving.web.project_keys import written_patterns
 

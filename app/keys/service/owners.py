@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import refuse_without
-from tondo.app.platform.compose import Platform
 from tondo.serving.errors import Forbidden
 from tondo.serving.web.access import KINDS
 from tondo.serving.web.project_keys import matches_in, project_of_key

@@ -13,7 +13,7 @@ from tondo.app.surface.output import Output, OutputOption, fields, note, say, sh
 from tondo.app.surface.session import here, platform
 
 if TYPE_CHECKING:
-    from tondo.app.gateway.home import LlmHome
+    from tondo.app.installation.gateway_home import LlmHome
 
 app = typer.Typer(help="The GenAI Gateway: one API for many language models.", no_args_is_help=True)
 keys = typer.Typer(help="API keys for the gateway.", no_args_is_help=True)
@@ -24,7 +24,7 @@ Name = Annotated[str, typer.Argument(help="The name of the key.")]
 
 
 def _home() -> LlmHome:
-    from tondo.app.gateway.home import LlmHome
+    from tondo.app.installation.gateway_home import LlmHome
 
     return LlmHome.of(platform())
 
@@ -38,9 +38,9 @@ def init() -> None:
 
 def _write_config(home: LlmHome) -> bool:
     """Writes the default configuration if there is none; returns whether it did."""
+    from tondo.app.installation.audit_log.record import PLATFORM, on_record
+    from tondo.app.installation.services import GATEWAY
     from tondo.app.llm.service.assembly import write_default_config
-    from tondo.app.platform.change_record import PLATFORM, on_record
-    from tondo.app.platform.services import GATEWAY
 
     if home.config.exists():
         return False
@@ -52,10 +52,10 @@ def _write_config(home: LlmHome) -> bool:
 def start() -> None:
     """Deploy the gateway, or apply a changed configuration. The platform must be running."""
     from tondo.app.cluster.service.optional_services import start_service
+    from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
+    from tondo.app.installation.services import GATEWAY
     from tondo.app.llm.service.assembly import load_config
     from tondo.app.llm.service.trials import PolicyTrial
-    from tondo.app.platform.change_record import PLATFORM, failure_on_record
-    from tondo.app.platform.services import GATEWAY
 
     home = _home()
     if _write_config(home):
@@ -72,7 +72,7 @@ def start() -> None:
 def stop() -> None:
     """Stop the gateway. Its ledger, keys, prompts and audit log remain."""
     from tondo.app.cluster.service.optional_services import stop_service
-    from tondo.app.platform.services import GATEWAY
+    from tondo.app.installation.services import GATEWAY
 
     stop_service(platform(), GATEWAY)
     say("the gateway is stopped")

@@ -96,11 +96,11 @@ def evaluate(
     """Score versions of a prompt, or models, on the same cases, and show the worst answers."""
     import asyncio
 
+    from tondo.app.installation.audit_log.record import on_record
     from tondo.app.llm.service.assembly import open_runs
     from tondo.app.llm.service.evaluation import GRADERS, Grading, read_cases, score_versions
     from tondo.app.llm.service.gateway_client import LlmClient, llm_address
     from tondo.app.llm.service.prompt_files import read_schema
-    from tondo.app.platform.change_record import on_record
 
     if grader not in GRADERS:
         raise Usage(f"there is no grader {grader!r}", f"Choose from {', '.join(GRADERS)}.")
@@ -160,10 +160,10 @@ def batch(
 
     If it is interrupted, run the same command again to resume.
     """
+    from tondo.app.installation.cluster import connect
+    from tondo.app.installation.other_nodes import without_home
     from tondo.app.llm.service.batch import RowRequest, answer_file
     from tondo.app.llm.service.gateway_client import llm_address
-    from tondo.app.platform.cluster import connect
-    from tondo.app.platform.other_nodes import without_home
 
     if bool(prompt) == bool(model and column):
         raise Usage(

@@ -16,12 +16,12 @@ from tondo.app.access.keys import write_private
 from tondo.app.access.provider_secrets import bring_back, put_aside
 from tondo.app.backup.service.standby import at_home
 from tondo.app.errors import NotFound, SettingsError, Unavailable
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.cluster import NAMESPACE, Cluster, connected
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_home import LlmHome
+from tondo.app.installation.other_nodes import beside
+from tondo.app.installation.settings import CONFIGS
 from tondo.app.llm.service.ledger import start_ledger
-from tondo.app.platform.cluster import NAMESPACE, Cluster, connected
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.other_nodes import beside
-from tondo.app.platform.settings import CONFIGS
 from tondo.features.yaml_text import read_yaml_text
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock

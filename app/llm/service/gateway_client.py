@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import orjson
 
 from tondo.app.errors import BadInput, Unavailable
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.genai_gateway.clock import Clock, SystemClock
 from tondo.genai_gateway.errors import GatewayError, UpstreamFailed
 

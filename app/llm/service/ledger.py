@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 
 from tondo.app.backup.service.standby import at_home
 from tondo.app.errors import Unavailable
-from tondo.app.gateway.home import LlmHome
-from tondo.app.platform.cluster import NAMESPACE, connect
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.other_nodes import beside
+from tondo.app.installation.cluster import NAMESPACE, connect
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_home import LlmHome
+from tondo.app.installation.other_nodes import beside
 from tondo.genai_gateway.errors import GatewayError
 
 if TYPE_CHECKING:
-    from tondo.app.platform.settings import Settings
+    from tondo.app.installation.settings import Settings
     from tondo.genai_gateway.money.ledger import Balance, Ledger
     from tondo.genai_gateway.money.redis import RedisPlace
 

@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 from typing import Any
 
 from tondo.app.errors import BadInput
-from tondo.app.gateway.home import LlmHome
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.llm.service.keys import LlmKeyFile
 from tondo.app.llm.service.ledger import read_balances
-from tondo.app.platform.compose import Platform
 from tondo.features.durations import DAY
 from tondo.genai_gateway.money.ledger import Meter
 from tondo.genai_gateway.records.spending import BY, Spending

@@ -11,8 +11,8 @@ import pyarrow as pa
 
 from tondo.app.control.client import control
 from tondo.app.errors import BadInput
+from tondo.app.installation.compose import Platform
 from tondo.app.models.service.rebuild import RecordedRun, recorded_run, training_again
-from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.run import Advance, Run
 from tondo.app.runs.service.run_folder import at_work

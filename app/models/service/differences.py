@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any
 
 from tondo.app.errors import BadInput
+from tondo.app.installation.compose import Platform
 from tondo.app.models.service.rebuild import recorded_run
-from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.run import Advance
 from tondo.app.runs.service.trainers import near_trainer
 from tondo.features.fingerprint import covers

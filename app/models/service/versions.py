@@ -16,7 +16,7 @@ from tondo.app.catalog.specs import CHAMPION
 from tondo.app.control.client import control, whoami
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.costs import prediction_costs
 from tondo.app.runs.service.run_search import read_condition
 from tondo.app.times import read_moment, written

@@ -15,10 +15,10 @@ from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Condition, Status
 from tondo.app.catalog.specs import MonitorSpec
 from tondo.app.control.client import Control, control
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service.drift import DriftResult, because, check_drift, decide_by
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_files import write_whole
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training import begin
 from tondo.features.errors import is_transient

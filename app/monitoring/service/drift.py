@@ -20,6 +20,7 @@ from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.selecting import Home, homes_of, selects
 from tondo.app.catalog.specs import DRIFT, MonitorSpec, RuleSpec
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.policy.default_monitors import is_own
 from tondo.app.monitoring.policy.retraining import (
     Decision,
@@ -36,7 +37,6 @@ from tondo.app.monitoring.service.input_ledger import Seen
 from tondo.app.monitoring.service.segments import reference_rows, segment_histograms
 from tondo.app.monitoring.service.served_rows import inputs_seen, served_rows
 from tondo.app.monitoring.service.watched_version import watched_version
-from tondo.app.platform.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import written

@@ -11,7 +11,7 @@ from pathlib import Path
 import numpy as np
 import orjson
 
-from tondo.app.control.small_database import transaction
+from tondo.app.installation.small_database import transaction
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.serving.monitoring.input_counts import Counts, NamedCounts
 

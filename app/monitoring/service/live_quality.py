@@ -21,7 +21,7 @@ import pyarrow.parquet as pq
 from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.data.service.served_log import package_behind, spine_of
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
 from tondo.app.runs.service.served_training import request_ids
 from tondo.app.times import written

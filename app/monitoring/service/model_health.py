@@ -9,10 +9,10 @@ from typing import Any
 from tondo.app.catalog.production import held
 from tondo.app.catalog.resources import Resource
 from tondo.app.deployments.policy.checks import deployed_models, projects_in
+from tondo.app.installation.compose import Platform
 from tondo.app.models.service.versions import find_version
 from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
 from tondo.app.monitoring.service.served_check import latest_check
-from tondo.app.platform.compose import Platform
 from tondo.app.slo.policy.service_levels import WINDOW, Counts, spent
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.offline.training_set import RECORD

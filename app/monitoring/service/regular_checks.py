@@ -9,12 +9,12 @@ from pathlib import Path
 import orjson
 
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.retries import backoff
 from tondo.app.deployments.policy.checks import served_models, services_of
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.monitoring.service.served_check import latest_check
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_files import write_whole
+from tondo.app.retries import backoff
 from tondo.app.slo.policy.service_levels import WINDOW
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import DAY, MINUTE

@@ -15,8 +15,8 @@ from tondo.app.data.service import served_log
 from tondo.app.data.service.online import land
 from tondo.app.deployments.service.explaining import FamilyFilter, logged_row
 from tondo.app.errors import NotFound
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_files import write_whole
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.files import write_whole
 from tondo.app.times import written
 from tondo.features.durations import duration
 from tondo.features.library import Library

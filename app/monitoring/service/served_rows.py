@@ -9,9 +9,9 @@ import pyarrow as pa
 from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.data.service.served_log import ANSWERED, spine_of, spread
 from tondo.app.errors import NotFound, Unavailable
+from tondo.app.installation.cluster import connect
+from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.input_ledger import InputLedger, Seen
-from tondo.app.platform.cluster import connect
-from tondo.app.platform.compose import Platform
 from tondo.features.durations import MINUTE
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.upkeep import KeptLake

@@ -19,9 +19,9 @@ from tondo.app.control.others_changes import plan_in
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.warnings.units import UnitCheck
 from tondo.app.errors import Conflict
-from tondo.app.platform.change_record import PLATFORM, failure_on_record
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.table_owners import check_new_tables
+from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.table_owners import check_new_tables
 from tondo.app.projects.service.history_notes import with_history_notes
 from tondo.app.projects.service.leftovers import leftover_warnings
 from tondo.app.projects.service.loading.paths import check_against_tables, load_path, load_paths

@@ -13,7 +13,7 @@ from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.plan import CREATE, MEANING
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import NotFound
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.definitions import FeatureView, Source
 from tondo.features.errors import TondoError
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 
 
 def leftover_warnings(

@@ -10,7 +10,7 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import is_pattern
 from tondo.app.catalog.version_facts import metrics_in
 from tondo.app.errors import BadInput
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.features.naming import did_you_mean
 from tondo.training.gallery import Gallery, Search

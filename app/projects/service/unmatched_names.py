@@ -18,7 +18,7 @@ from tondo.app.catalog.version_facts import example_facts, metrics_in, threshold
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.deployments.policy.checks import deployed_models, plan_of, services_of
 from tondo.app.errors import BadInput, DefinitionError
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.chain_conditions import check_chain
 from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.features.naming import did_you_mean, short_name

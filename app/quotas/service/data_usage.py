@@ -17,7 +17,7 @@ import orjson
 from tondo.app.catalog.chains import homes_of_logs
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.quotas.policy.data import GB, DataUsage, data_quotas_of
 from tondo.app.quotas.service.footprints import Footprints
 from tondo.features.durations import DAY, HOUR

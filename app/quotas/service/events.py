@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import QuotaUsedUp, TondoError, Unavailable
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.quotas.policy.data import (
     Addition,
     DataQuotas,

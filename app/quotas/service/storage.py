@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.errors import QuotaUsedUp
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.quotas.policy.data import Addition, DataQuotas, data_quotas_of, refusal_of
 from tondo.app.quotas.service.data_usage import UsageMeter
 from tondo.features.durations import SECOND

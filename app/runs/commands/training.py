@@ -103,7 +103,7 @@ def run_training(
     is_local: bool | None,
 ) -> Result:
     """Runs a training and shows its progress. Ctrl-C cancels it."""
-    from tondo.app.platform.cluster import in_ray_job
+    from tondo.app.installation.cluster import in_ray_job
     from tondo.app.surface.remote import Remote
 
     here()._warn_of_other_code(model, project)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tondo.app.catalog.names import STORED
 from tondo.app.errors import TondoError
-from tondo.app.platform.compose import open_platform
+from tondo.app.installation.compose import open_platform
 from tondo.app.runs.commands.training import train_text
 from tondo.app.runs.service.request import kept_request
 from tondo.app.runs.service.training import run_here

@@ -16,10 +16,10 @@ from typing import Any
 
 import orjson
 
-from tondo.app.platform.compose import open_platform
-from tondo.app.platform.home import Home
-from tondo.app.platform.other_nodes import kept_near
-from tondo.app.platform.submitters import inherited_variables
+from tondo.app.installation.compose import open_platform
+from tondo.app.installation.home import Home
+from tondo.app.installation.jobs.submitters import inherited_variables
+from tondo.app.installation.other_nodes import kept_near
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.limited_process import run_limited
 from tondo.app.runs.service.trainers import trainer_of

@@ -14,8 +14,8 @@ from secrets import token_hex
 
 import orjson
 
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_files import write_whole
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.files import write_whole
 from tondo.app.quotas.policy.usage import WINDOW
 from tondo.features.compute_time import ComputeTime, Meter
 

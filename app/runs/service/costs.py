@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tondo.app.platform.settings import TrainingSettings
+from tondo.app.installation.settings import TrainingSettings
 from tondo.features.compute_time import ComputeTime
 from tondo.training.gallery import ModelVersion
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from tondo.app.catalog.names import TABLE
 from tondo.app.errors import NotFound
-from tondo.app.platform.cluster import in_ray_job
-from tondo.app.platform.compose import Platform
-from tondo.app.projects.here import project_here
+from tondo.app.installation.cluster import in_ray_job
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_project import project_here
 from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.user_errors import user_errors
 from tondo.features.project_folders import DEFINITIONS_FILE, import_folders

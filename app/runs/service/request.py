@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 
 from tondo.app.errors import BadInput
-from tondo.app.platform.job_files import write_whole
+from tondo.app.installation.jobs.files import write_whole
 
 _FILE = "asked.json"
 

@@ -14,8 +14,8 @@ import pyarrow.parquet as pq
 from tondo.app.data.service.large_work import join_with
 from tondo.app.data.service.origins import Origin, record_origin
 from tondo.app.errors import BadInput
-from tondo.app.platform.cluster import Cluster
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.applying import own_library
 from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.served_training import SERVED_AT, served_frame, versions_that_read

@@ -27,10 +27,10 @@ from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.online import not_online
 from tondo.app.errors import NotFound, TondoError
-from tondo.app.platform.cluster import Cluster, connect
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_files import write_error, write_progress, write_result
-from tondo.app.platform.submitters import current_job
+from tondo.app.installation.cluster import Cluster, connect
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.files import write_error, write_progress, write_result
+from tondo.app.installation.jobs.submitters import current_job
 from tondo.app.runs.service import results, run_folder
 from tondo.app.runs.service.apart_steps import ApartSteps
 from tondo.app.runs.service.cluster_fit import check_fit, nodes_of

@@ -24,10 +24,10 @@ from tondo.app.catalog.run_status import (
 from tondo.app.catalog.store import Catalog
 from tondo.app.control.client import Control, control, whoami
 from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs import ray_jobs
+from tondo.app.installation.jobs.files import latest_progress, read_error, read_result
 from tondo.app.models.service.versions import find_version, main_metrics
-from tondo.app.platform import jobs
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_files import latest_progress, read_error, read_result
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import job_of
@@ -152,7 +152,7 @@ def cancel(platform: Platform, name: str) -> Data:
     while is_at_work(folder) and time.monotonic() < over:
         time.sleep(_POLL_S)
     if by and cluster is not None:
-        jobs.stop(cluster, job_of(name))
+        ray_jobs.stop(cluster, job_of(name))
     try:
         with platform.catalog() as catalog:
             run = current_state(platform, catalog.get("Run", name))

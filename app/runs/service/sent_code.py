@@ -6,9 +6,9 @@ from pathlib import Path
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.errors import BadInput
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_project import project_here
 from tondo.app.operations.permissions import ANY_PROJECT, forbidden, refuse_without
-from tondo.app.platform.compose import Platform
-from tondo.app.projects.here import project_here
 from tondo.app.projects.service.sending import unpack
 from tondo.serving.errors import Forbidden
 

@@ -16,7 +16,7 @@ import pyarrow.parquet as pq
 
 from tondo.app.data.service.served_log import ANSWERED, Version, answered_by, plan_behind
 from tondo.app.errors import BadInput
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.fingerprint import covers
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.plan import ServicePlan

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from tondo.app.platform.cluster import Cluster, connect
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import Cluster, connect
+from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.times import written
 from tondo.features.errors import DamagedData

@@ -20,11 +20,16 @@ from tondo.app.errors import (
     TondoError,
     Unavailable,
 )
-from tondo.app.platform import jobs
-from tondo.app.platform.cluster import in_ray_job
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.job_files import latest_progress, read_error, read_result, write_error
-from tondo.app.platform.submitters import AUTOMATIONS, current_job, submitter_for, variables_for
+from tondo.app.installation.cluster import in_ray_job
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs import ray_jobs
+from tondo.app.installation.jobs.files import latest_progress, read_error, read_result, write_error
+from tondo.app.installation.jobs.submitters import (
+    AUTOMATIONS,
+    current_job,
+    submitter_for,
+    variables_for,
+)
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.training_settings import read_settings
 from tondo.app.runs.service import run_folder
@@ -89,12 +94,12 @@ def start(platform: Platform, request: RunRequest) -> None:
         )
     folder, job = platform.home.training / request.run_id, job_of(request.run_id)
     about = {"model": request.family, "run": request.run_id}
-    about |= {jobs.PARENT: parent} if (parent := current_job()) else {}
+    about |= {ray_jobs.PARENT: parent} if (parent := current_job()) else {}
     variables = _identity_variables(platform, request)
     with admission_lock(platform.home):
         refuse_over_quota(platform, request.family, request.run_id)
         keep_request(folder, replace(request, by=request.by or whoami()))
-        jobs.submit(cluster, job, [str(folder)], about, module=_JOB, variables=variables)
+        ray_jobs.submit(cluster, job, [str(folder)], about, module=_JOB, variables=variables)
     _record_pending(platform, request)
 
 
@@ -150,9 +155,9 @@ def begin_once(platform: Platform, request: RunRequest) -> None:
     """Starts the training of a run as a Ray job, unless that has begun and not ended."""
     cluster, job = platform.cluster(), job_of(request.run_id)
     if cluster is not None:
-        if job in jobs.open_jobs(cluster):
+        if job in ray_jobs.open_jobs(cluster):
             return
-        jobs.forget(cluster, job)  # Ray refuses a name that an ended job has
+        ray_jobs.forget(cluster, job)  # Ray refuses a name that an ended job has
     start(platform, located(platform, request))
 
 
@@ -168,7 +173,7 @@ def follow(platform: Platform, run_id: str, advance: Advance) -> dict[str, Any]:
             advance(*progress)
 
     try:
-        jobs.follow(cluster, job_of(run_id), relay)
+        ray_jobs.follow(cluster, job_of(run_id), relay)
     except AppError as error:
         if run_folder.cancelled_by(folder):
             raise Cancelled(error.what, error.hint) from None
@@ -230,6 +235,6 @@ def resumed_search(platform: Platform, request: RunRequest) -> RunRequest:
         raise Conflict(f"{folder.name} is going on", f"Follow it: tondo runs follow {folder.name}")
     cluster = platform.cluster()
     if cluster is not None:
-        jobs.forget(cluster, job_of(folder.name))
+        ray_jobs.forget(cluster, job_of(folder.name))
     run_folder.reopen(folder)
     return kept_request(folder)

@@ -13,9 +13,9 @@ from tondo.app.catalog.run_status import OPEN, PENDING, SUCCEEDED, UNCHANGED
 from tondo.app.catalog.specs import QuotaSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import QuotaUsedUp
-from tondo.app.platform import jobs
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.submitters import current_job
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs import ray_jobs
+from tondo.app.installation.jobs.submitters import current_job
 from tondo.app.quotas.policy.usage import WINDOW, Used, deployments_of, quotas_of, spent, used
 from tondo.app.quotas.service.data_usage import usage_under
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage, unrecorded_usage
@@ -135,13 +135,16 @@ def _used(
     runs, open_runs = defaultdict[str, list[Stored]](list), defaultdict[str, set[str]](set)
     for run in catalog.created_since("Run", now - WINDOW):
         runs[homes.get(run.resource.spec["model"], "")].append(_with_hours(platform, run))
-    open_jobs = {} if cluster is None else jobs.open_metadata(cluster)
-    busy = {(each.get(jobs.PROJECT, ""), each.get(jobs.PARENT, "")) for each in open_jobs.values()}
+    open_jobs = {} if cluster is None else ray_jobs.open_metadata(cluster)
+    busy = {
+        (each.get(ray_jobs.PROJECT, ""), each.get(ray_jobs.PARENT, ""))
+        for each in open_jobs.values()
+    }
     for name, family, parent in _open_trainings(platform, catalog, open_jobs):
         open_runs[homes.get(family, "")].add(name)
         busy.add((homes.get(family, ""), parent))
     for id, about in open_jobs.items():
-        project = about.get(jobs.PROJECT, "")
+        project = about.get(ray_jobs.PROJECT, "")
         if project and id != job and (project, id) not in busy:
             open_runs[project].add(f"Job/{id}")
     usage = defaultdict[str, Used](Used)
@@ -173,7 +176,7 @@ def _open_trainings(
             yield Slot(run.resource.name, run.resource.spec["model"], run.resource.spec["job"])
     for id, about in open_jobs.items():
         if (name := id.removeprefix(job_of(""))) != id and not _has_ended(platform, catalog, name):
-            yield Slot(name, about.get("model") or family_of(name), about.get(jobs.PARENT, ""))
+            yield Slot(name, about.get("model") or family_of(name), about.get(ray_jobs.PARENT, ""))
 
 
 def _has_ended(platform: Platform, catalog: Catalog, name: str) -> bool:

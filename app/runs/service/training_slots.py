@@ -14,7 +14,7 @@ from uuid import uuid4
 import orjson
 
 from tondo.app.access.keys import locked
-from tondo.app.platform.home import Home
+from tondo.app.installation.home import Home
 
 _FOLDER = "training-slots"
 

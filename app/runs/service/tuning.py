@@ -9,9 +9,9 @@ from contextlib import contextmanager, nullcontext
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import BadInput
-from tondo.app.platform.cluster import LOOPBACK_ONLY, Cluster, connect, quiet_ray
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.other_nodes import kept_near, without_home
+from tondo.app.installation.cluster import LOOPBACK_ONLY, Cluster, connect, quiet_ray
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.other_nodes import kept_near, without_home
 from tondo.app.runs.service.apart_steps import task_options
 from tondo.app.runs.service.request import Search
 from tondo.app.runs.service.trainers import near_trainer

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from tondo.app.cluster.service.head import haproxy_binary
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import MINUTE
 from tondo.features.errors import DamagedData

@@ -13,7 +13,7 @@ from typing import Any
 
 import orjson
 
-from tondo.app.control.small_database import transaction
+from tondo.app.installation.small_database import transaction
 from tondo.app.slo.policy.downtime import Downtime, downtime_in, estimates
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts
 from tondo.features.durations import DAY, HOUR, MINUTE

@@ -13,7 +13,7 @@ from typing import Any
 
 from tondo.app.catalog.resources import Stored
 from tondo.app.errors import Conflict, Unavailable
-from tondo.app.platform.compose import Platform, platform_at
+from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.quotas.policy.data import Addition
 from tondo.app.quotas.service.events import EventQuotas
 from tondo.app.streams.service.event_sources import check_no_topic, check_streamed

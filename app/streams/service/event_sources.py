@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import Conflict, NotFound, Unavailable
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.features.sources import Source
 
 if TYPE_CHECKING:

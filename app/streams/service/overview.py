@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from tondo.app.cluster.service.loop.plane import stream_actors
-from tondo.app.platform.cluster import connect
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import connect
+from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.offline.ingest import FILE, REASON, dead_letter_name
 from tondo.features.offline.lake import Lake, Snapshot

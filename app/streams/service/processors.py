@@ -17,9 +17,9 @@ from tondo.app.catalog.view_versions import Defined
 from tondo.app.cluster.service.loop.plane import stream_actor
 from tondo.app.control.client import ActorControl
 from tondo.app.errors import Conflict, NotFound, Unavailable
-from tondo.app.platform.cluster import NAMESPACE
-from tondo.app.platform.compose import Platform, platform_at
-from tondo.app.platform.settings import lacking_for_nodes
+from tondo.app.installation.cluster import NAMESPACE
+from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.settings import lacking_for_nodes
 from tondo.app.streams.service.feeds import open_only_feed
 from tondo.features.definitions import FeatureView
 from tondo.features.library import Library

@@ -7,8 +7,8 @@ from typing import Any
 
 from tondo.app.cluster.service.loop.plane import stream_actors
 from tondo.app.errors import BadInput, Conflict, Unavailable
-from tondo.app.platform.cluster import connect
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.cluster import connect
+from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import running_actor
 from tondo.features.sources import Source
 

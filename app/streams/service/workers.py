@@ -13,9 +13,9 @@ from typing import Any
 import ray
 
 from tondo.app.cluster.service.loop.plane import EVENTS, STREAM, stream_actor, stream_actors
-from tondo.app.platform.cluster import NAMESPACE, actor_names
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.settings import lacking_for_nodes
+from tondo.app.installation.cluster import NAMESPACE, actor_names
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import lacking_for_nodes
 from tondo.app.streams.policy.placement import crowded, emptiest
 from tondo.app.streams.service.processors import start_worker
 from tondo.features.ray_internals import is_selected

@@ -10,7 +10,7 @@ from typing import Any
 
 from tondo.app import operations
 from tondo.app.errors import AppError, TondoError, Usage
-from tondo.app.projects.here import project_here
+from tondo.app.installation.current_project import project_here
 from tondo.app.surface.installation.arguments import (
     Length,
     as_texts,
@@ -91,7 +91,7 @@ class Training(Calls):
 
     def _warn_of_other_code(self, model: str, project: str | Path | None) -> None:
         """Warns if the caller works in the model's project, but the applied code is elsewhere."""
-        from tondo.app.platform.cluster import in_ray_job
+        from tondo.app.installation.cluster import in_ray_job
         from tondo.app.projects.service.loading.paths import model_files
 
         if project is not None or in_ray_job() or not model_files(Path.cwd()):
@@ -133,7 +133,7 @@ class Training(Calls):
     def _ended(self, run: Mapping[str, Any]) -> Result:
         """A run with its result on the same level. Raises the reason if it failed."""
         from tondo.app.catalog.run_status import CANCELLED, FAILED
-        from tondo.app.platform.job_files import error_of
+        from tondo.app.installation.jobs.files import error_of
 
         if error := run.get("error"):
             raise error_of(error["type"], error["what"], error["hint"])

@@ -14,9 +14,9 @@ import yaml
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from tondo.app.cluster.service.kubernetes.pod_settings import HOME, SECRETS, WEBHOOK, for_pods
-from tondo.app.platform.clients import required_extras
-from tondo.app.platform.node_environment import LOCAL, node_environment
-from tondo.app.platform.settings import CONFIG_VARIABLE, CONFIGS, Settings
+from tondo.app.installation.libraries import required_extras
+from tondo.app.installation.node_environment import LOCAL, node_environment
+from tondo.app.installation.settings import CONFIG_VARIABLE, CONFIGS, Settings
 from tondo.features.extras import EXTRAS, is_missing
 
 _TEMPLATES = CONFIGS / "kubernetes"

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 from tondo.app.access.private_urls import LOOPBACK
 from tondo.app.errors import SettingsError
-from tondo.app.platform.node_environment import LOCAL
-from tondo.app.platform.settings import (
+from tondo.app.installation.node_environment import LOCAL
+from tondo.app.installation.settings import (
     Settings,
     checked_settings,
     deprecations,

@@ -48,16 +48,16 @@ from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
+from tondo.app.installation.cluster import NAMESPACE, Cluster, actor_names
+from tondo.app.installation.compose import Platform, platform_at
+from tondo.app.installation.entry_point import BACKGROUND
+from tondo.app.installation.jobs.outcomes import Outcome, outcome
+from tondo.app.installation.jobs.ray_jobs import CHORES, forget, open_jobs, submit
+from tondo.app.installation.jobs.work import Desk
+from tondo.app.installation.other_nodes import Follower, Publisher, disown, keep, without_home
 from tondo.app.monitoring.service.regular_checks import RegularChecks
 from tondo.app.monitoring.service.served_check import consistency_gate
 from tondo.app.monitoring.service.served_rows import keep_inputs
-from tondo.app.platform.cluster import NAMESPACE, Cluster, actor_names
-from tondo.app.platform.compose import Platform, platform_at
-from tondo.app.platform.entry_point import BACKGROUND
-from tondo.app.platform.job_outcomes import Outcome, outcome
-from tondo.app.platform.jobs import CHORES, forget, open_jobs, submit
-from tondo.app.platform.other_nodes import Follower, Publisher, disown, keep, without_home
-from tondo.app.platform.work import Desk
 from tondo.app.runs.service.training import begin_once, start
 from tondo.app.slo.policy.service_levels import WINDOW, is_spent
 from tondo.app.slo.service.front_doors import FrontDoors, counts_at_front_door, publish_saved_state

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import yaml
 
-from tondo.app.platform.settings import PROJECT_VARIABLE
+from tondo.app.installation.settings import PROJECT_VARIABLE
 from tondo.features.project_folders import PROJECT_FILES
 from tondo.features.yaml_text import Loader
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 
 
 class LlmHome:

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.errors import AppError, BadInput, Conflict, NotFound, TondoError, Unavailable
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.serving.errors import ServerError
 
 if TYPE_CHECKING:

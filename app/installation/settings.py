@@ -28,7 +28,7 @@ from pydantic import (
 from tondo.app.access.private_urls import LOOPBACK, is_private
 from tondo.app.catalog.validation import misread_values, validated
 from tondo.app.errors import SettingsError
-from tondo.app.platform.disks import is_shared
+from tondo.app.installation.disks import is_shared
 from tondo.features.naming import did_you_mean
 from tondo.features.yaml_text import read_yaml_text
 

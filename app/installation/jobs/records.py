@@ -10,8 +10,8 @@ from urllib.parse import quote
 
 import orjson
 
-from tondo.app.platform.home import Home
-from tondo.app.platform.job_files import write_whole
+from tondo.app.installation.home import Home
+from tondo.app.installation.jobs.files import write_whole
 
 JobKind = Literal["experiment", "maintain", "rollout", "snapshot"]
 

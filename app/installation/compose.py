@@ -21,11 +21,11 @@ from tondo.app.catalog.resources import DEFINITIONS
 from tondo.app.catalog.store import Catalog, Put
 from tondo.app.catalog.view_versions import Defined, readers_in
 from tondo.app.control.consequences import TableSize
-from tondo.app.platform.cluster import Cluster, running_cluster
-from tondo.app.platform.disks import is_shared
-from tondo.app.platform.home import Home
-from tondo.app.platform.other_nodes import bring_near, without_home
-from tondo.app.platform.settings import (
+from tondo.app.installation.cluster import Cluster, running_cluster
+from tondo.app.installation.disks import is_shared
+from tondo.app.installation.home import Home
+from tondo.app.installation.other_nodes import bring_near, without_home
+from tondo.app.installation.settings import (
     OnlineSettings,
     Settings,
     StateSettings,
@@ -467,7 +467,7 @@ def copy_tables(source: Platform, target: Platform, report: Callable[[str], None
 @functools.cache
 def state_schema(settings: StateSettings, name: str) -> StateDatabase:
     """A schema of the state's server, with its own connections in each process."""
-    from tondo.app.platform.postgres import PostgresSchema
+    from tondo.app.installation.postgres import PostgresSchema
 
     return PostgresSchema(settings.url, name, settings.password_file)
 

@@ -15,7 +15,7 @@ import psutil
 
 from tondo.app.access.keys import write_private
 from tondo.app.errors import DamagedData, Unavailable
-from tondo.app.platform import entry_point
+from tondo.app.installation import entry_point
 from tondo.features.ray_internals import mute_warnings, stay_disconnected, unlisted
 
 NAMESPACE = "tondo"

@@ -24,7 +24,7 @@ import orjson
 
 from tondo.app.control.client import whoami
 from tondo.app.errors import TondoError, Unavailable
-from tondo.app.platform.changes import (
+from tondo.app.installation.audit_log.entries import (
     ACCESS,
     CANCELLED,
     DONE,
@@ -37,9 +37,9 @@ from tondo.app.platform.changes import (
     outcome_of,
     reason_for,
 )
-from tondo.app.platform.compose import Platform
-from tondo.app.platform.refusal_limits import RefusalLimits, request_action
-from tondo.app.platform.work import Desk
+from tondo.app.installation.audit_log.refusal_limits import RefusalLimits, request_action
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.jobs.work import Desk
 from tondo.genai_gateway.records.chain import chained_line, last_line
 from tondo.serving.refusals import Refusal
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
-from tondo.app.platform.cluster import Cluster, quiet_ray
+from tondo.app.installation.cluster import Cluster, quiet_ray
 from tondo.features.ray_internals import job_client
 
 _POLL_SECONDS = 0.5

@@ -26,14 +26,14 @@ from tondo.app.access.keys import locked, write_private
 from tondo.app.access.private_urls import LOOPBACK
 from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role, caller
 from tondo.app.errors import SettingsError, Unavailable
-from tondo.app.platform.cluster import job_variable, ray_job
-from tondo.app.platform.home import Home
-from tondo.app.platform.other_nodes import bring_near, job_secret_file
-from tondo.app.platform.settings import SUBMITTER_VARIABLE
+from tondo.app.installation.cluster import job_variable, ray_job
+from tondo.app.installation.home import Home
+from tondo.app.installation.other_nodes import bring_near, job_secret_file
+from tondo.app.installation.settings import SUBMITTER_VARIABLE
 from tondo.serving.errors import Unauthorized
 
 if TYPE_CHECKING:
-    from tondo.app.platform.compose import Platform
+    from tondo.app.installation.compose import Platform
 
 TOKEN_PREFIX = "tondo-job."
 """How the bearer token of a job begins."""
@@ -42,7 +42,7 @@ AUTOMATIONS = ("Schedule/", "Rule/")
 _SEAL, _PROOF = "seal", "proof"
 JOBS_VARIABLE, _SERVE_VARIABLE = "RAY_API_SERVER_ADDRESS", "RAY_DASHBOARD_ADDRESS"
 """Where Ray's job client and Serve's commands send their requests."""
-_JOB_CLIENTS = "tondo.app.platform.job_clients://"
+_JOB_CLIENTS = "tondo.app.installation.jobs.clients://"
 _NO_SERVE = "Serve's commands need the operator role. In a job, deploy models with: tondo deploy"
 """Serve's commands cannot send a key. They stop at an address that is no URL, and print it."""
 

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from tondo.app.errors import SettingsError
-from tondo.app.platform.settings import CONFIG_VARIABLE, Settings
+from tondo.app.installation.settings import CONFIG_VARIABLE, Settings
 
 LOCAL = "/var/tmp/tondo"
 """The folder for HAProxy's sockets, whose paths have at most 97 characters."""

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tondo.app.access.keys import write_private
 from tondo.app.errors import DamagedData
-from tondo.app.platform.home import Home
+from tondo.app.installation.home import Home
 
 _VERSION = 1
 

@@ -13,7 +13,7 @@ from tondo.app.catalog.chains import homes_of_logs
 from tondo.app.catalog.namespaces import candidates, prefix_for, prefix_of, without_prefix
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
-from tondo.app.platform.compose import Platform
+from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.features.sources import DEAD_LETTERS
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from tondo.app.access.roles import PROJECT_HEADER
-from tondo.app.platform.submitters import current_submitter, job_token
+from tondo.app.installation.jobs.submitters import current_submitter, job_token
 from tondo.features.ray_internals import client_target, find_dashboard, is_state_client
 
 

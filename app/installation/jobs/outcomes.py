@@ -9,8 +9,8 @@ from dataclasses import dataclass
 import orjson
 
 from tondo.app.errors import Unavailable
-from tondo.app.platform import jobs
-from tondo.app.platform.cluster import Cluster
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.jobs import ray_jobs
 
 _KILLS = (signal.SIGKILL, signal.SIGTERM)
 _TRANSIENT = frozenset({None, os.EX_TEMPFAIL, *(-n for n in _KILLS), *(128 + n for n in _KILLS)})
@@ -32,12 +32,12 @@ class Outcome:
 
 def outcome(cluster: Cluster, job: str) -> Outcome | None:
     """How a job ended; None if it has not. Raises Unavailable if Ray does not say."""
-    failure = jobs.failure(cluster, job)
+    failure = ray_jobs.failure(cluster, job)
     if not failure:
         return None if failure is None else Outcome()
     what = f"the dashboard at {cluster.dashboard} failed on the job {job}"
     try:
-        status, body, _ = jobs.ask(cluster, "GET", f"/api/jobs/{job}")
+        status, body, _ = ray_jobs.ask(cluster, "GET", f"/api/jobs/{job}")
     except OSError as error:
         raise Unavailable(f"{what}: {error}", "Run: tondo status") from error
     if status not in (200, 404):

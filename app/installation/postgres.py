@@ -14,8 +14,8 @@ import psycopg
 from psycopg import pq
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
-from tondo.app.platform.postgres_dialect import FOUNDATION, spelled
-from tondo.app.platform.postgres_link import Link, connected, lent
+from tondo.app.installation.postgres_dialect import FOUNDATION, spelled
+from tondo.app.installation.postgres_link import Link, connected, lent
 from tondo.training.gallery.database import Connection, Database, Rows, Upgrade, transaction
 from tondo.training.gallery.database_file import empty_tables
 

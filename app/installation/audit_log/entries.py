@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 
-from tondo.app.control.row_values import without_any_values
 from tondo.app.errors import Cancelled, Hidden, TondoError
+from tondo.app.row_values import without_any_values
 from tondo.serving.refusals import is_denial
 
 ACCESS = "Access"

@@ -22,7 +22,7 @@ from uuid import uuid4
 import psutil
 
 from tondo.app.errors import AppError, BadInput, Conflict, NotFound, Unavailable
-from tondo.app.platform.job_files import latest_progress, read_error, read_result, write_whole
+from tondo.app.installation.jobs.files import latest_progress, read_error, read_result, write_whole
 from tondo.serving.errors import TooLarge
 
 Data = dict[str, Any]

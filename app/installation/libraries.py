@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tondo.app.errors import SettingsError
-from tondo.app.platform.settings import Settings
+from tondo.app.installation.settings import Settings
 from tondo.features.extras import EXTRAS, how_to_install, is_missing
 
 _CLIENTS = {

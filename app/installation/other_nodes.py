@@ -19,8 +19,8 @@ import orjson
 
 from tondo.app.access.keys import locked, write_private
 from tondo.app.errors import Conflict
-from tondo.app.platform.disks import is_shared
-from tondo.app.platform.home import Home
+from tondo.app.installation.disks import is_shared
+from tondo.app.installation.home import Home
 from tondo.features.ray_internals import SharedValues, is_selected
 
 _SHARED = SharedValues(b"tondo")

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 
 import orjson
 
-from tondo.app.platform.changes import ACCESS, REFUSED, Change, shortened
+from tondo.app.installation.audit_log.entries import ACCESS, REFUSED, Change, shortened
 from tondo.features.durations import DAY, HOUR
 from tondo.serving.refusals import OTHERS, UNKNOWN
 

@@ -1,1 +1,0 @@
-"""The GenAI Gateway of an installation: its files, ledger, batches and evaluations."""

@@ -1,0 +1,1 @@
+"""An installation: its settings, its home, and the choice of its stores."""

@@ -1,0 +1,1 @@
+"""Writes the audit log entries of changes that leave no new resource or model version."""
