@@ -15,6 +15,9 @@ import typer
 
 from tondo import __version__
 from tondo.app.alerts import commands as alerts
+from tondo.app.api.agents import commands as agents
+from tondo.app.api.console import commands as console
+from tondo.app.api.tracking import commands as tracking
 from tondo.app.audit.commands import audit, watch
 from tondo.app.backup import commands as backup
 from tondo.app.capacity.commands import plan
@@ -32,7 +35,7 @@ from tondo.app.monitoring import commands as monitoring
 from tondo.app.projects import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
-from tondo.app.surface import agents, bench, console, demo, signing_in, tracking
+from tondo.app.surface import bench, demo, signing_in
 from tondo.app.surface.output import note
 from tondo.app.surface.repeated_options import repeated_option_warnings
 from tondo.app.surface.session import new_session

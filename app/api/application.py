@@ -11,7 +11,8 @@ from fastapi import FastAPI
 from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
 
-from tondo.app.api import administration, agents, data, features, observations, ray_jobs
+from tondo.app.api import administration, data, features, observations, ray_jobs
+from tondo.app.api.agents import routes
 from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import HOME
@@ -47,7 +48,7 @@ GROUPS = (
     Routes("GenAI Gateway", gateway),
     observations.routes,
     administration.routes,
-    agents.routes,
+    routes.routes,
 )
 """All routes, in the order of the OpenAPI document."""
 

@@ -101,7 +101,7 @@ ONLY_HERE_MAY = {
     "app/api/recent_metrics": {"prometheus_client"},
     "app/catalog/cron": {"cronsim"},
     "app/cluster/service/kubernetes/export": {"jinja2"},
-    "app/operations/tool_server": {"anyio", "mcp"},
+    "app/api/agents/server": {"anyio", "mcp"},
     "app/installation/postgres": {"psycopg"},
     "app/installation/postgres_link": {"psycopg"},
     "app/llm/service/trials": {"bastioncorpus", "faker"},

@@ -17,9 +17,9 @@ from mcp.shared._httpx_utils import create_mcp_http_client
 
 from tests.conftest import Tondo
 from tests.loopback import on_port
+from tondo.app.api.agents.tools import TOOLS
 from tondo.app.api.application import build_app
 from tondo.app.installation.compose import open_platform
-from tondo.app.operations.tools import TOOLS
 from tondo.training.gallery import ModelVersion
 
 ROOT = Path(__file__).resolve().parents[2]

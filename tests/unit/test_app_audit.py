@@ -11,13 +11,13 @@ import pytest
 
 import tondo as api
 from tests.conftest import Tondo
+from tondo.app.api.agents.tools import TOOLS
 from tondo.app.audit.service.record_marks import mark_records
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
 from tondo.app.installation.audit_log import record as change_record
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.operations.tools import TOOLS
 from tondo.training.gallery import ModelVersion
 
 

@@ -10,11 +10,11 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.app.access.roles import Identity, Role
+from tondo.app.api.agents.tools import TOOLS
 from tondo.app.api.application import build_app
 from tondo.app.installation.compose import open_platform
 from tondo.app.operations import data, transfer
 from tondo.app.operations.declaring import Operation, is_body
-from tondo.app.operations.tools import TOOLS
 from tondo.app.surface.installation import Installation
 from tondo.features.errors import BadInput
 from tondo.serving.errors import Forbidden

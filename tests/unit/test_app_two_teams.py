@@ -31,6 +31,7 @@ from tests.unit.test_app_agents import asked, over_http
 from tests.unit.test_app_tracking import Server
 from tondo.app.access.roles import ROLES, Role
 from tondo.app.api import ray_jobs
+from tondo.app.api.agents.tools import TOOLS
 from tondo.app.api.application import GROUPS, build_app
 from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
@@ -43,7 +44,6 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
 from tondo.app.operations.declaring import is_body
-from tondo.app.operations.tools import TOOLS
 from tondo.app.runs.service import training
 from tondo.app.times import written
 

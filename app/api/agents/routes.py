@@ -8,12 +8,12 @@ from typing import Any
 from fastapi import Response
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.api.agents.tools import Run
 from tondo.app.api.problems import in_own_terms
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Operation, Scope
-from tondo.app.operations.tools import Run
 from tondo.app.operations.worker import begin
 from tondo.features.extras import how_to_install, is_missing
 
@@ -28,7 +28,7 @@ class _Answer(Response):
         self._run = run
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
-        from tondo.app.operations.tool_server import over_http
+        from tondo.app.api.agents.server import over_http
 
         await over_http(self._run, scope, receive, send)
 

@@ -10,6 +10,6 @@ def mcp() -> None:
 
     It speaks the Model Context Protocol on standard input and output.
     """
-    from tondo.app.operations.tool_server import over_standard_streams
+    from tondo.app.api.agents.server import over_standard_streams
 
     over_standard_streams(here()._begin)

@@ -14,9 +14,9 @@ from mcp.server import Server
 from mcp.server.stdio import stdio_server
 from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 
+from tondo.app.api.agents.tools import TOOLS, Run
 from tondo.app.errors import NotFound, TondoError
 from tondo.app.operations.declaring import interface
-from tondo.app.operations.tools import TOOLS, Run
 from tondo.features.naming import did_you_mean
 
 _ABOUT = """Tondo is a machine-learning platform: features, models, deployments and their history.

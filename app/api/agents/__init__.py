@@ -1,0 +1,1 @@
+"""Operations as tools for coding agents, over the Model Context Protocol (MCP)."""
