@@ -12,7 +12,7 @@ TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
     from typing import Any
 
-    from tondo.app.surface.opening import Store, connect, open
+    from tondo.app.client.opening import Store, connect, open
 
 __version__ = "0.2.0"
 __all__ = ["Store", "__version__", "connect", "open"]
@@ -24,7 +24,7 @@ __path__ = [os.path.dirname(os.path.abspath(__file__))]
 def __getattr__(name: str) -> Any:
     """Imports the API on first use, which keeps `import tondo` fast."""
     if name in __all__:
-        from tondo.app.surface import opening
+        from tondo.app.client import opening
 
         return getattr(opening, name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -21,6 +21,7 @@ from tondo.app.api.tracking import commands as tracking
 from tondo.app.audit.commands import audit, watch
 from tondo.app.backup import commands as backup
 from tondo.app.capacity.commands import plan
+from tondo.app.client.session import new_session
 from tondo.app.cluster.commands import kubernetes, lifecycle
 from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
@@ -38,7 +39,6 @@ from tondo.app.starter.commands import init
 from tondo.app.surface import bench, demo, signing_in
 from tondo.app.surface.output import note
 from tondo.app.surface.repeated_options import repeated_option_warnings
-from tondo.app.surface.session import new_session
 from tondo.features.boundary import Unexpected, is_from_user_code, summary_of, wrapped
 from tondo.features.errors import is_transient
 

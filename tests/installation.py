@@ -26,7 +26,7 @@ import psutil
 from tests.ports import free_ports
 
 if TYPE_CHECKING:
-    from tondo.app.surface.remote import Remote
+    from tondo.app.client.remote import Remote
 
 ROOT = Path(__file__).resolve().parent.parent
 REPLICA = "ServeReplica:tondo:Predictor"
@@ -81,7 +81,7 @@ class Installation:
 
         Prefer it to a command for setup, checks and polling: it starts no process.
         """
-        from tondo.app.surface.opening import connect
+        from tondo.app.client.opening import connect
 
         url = self.environment.get("TONDO_URL") or self.http
         with chdir(self.folder):

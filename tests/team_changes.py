@@ -10,9 +10,9 @@ from typing import Any
 import yaml
 
 from tests.two_teams import PROMPT, TEAM, Target, resource
+from tondo.app.client.remote import Remote
 from tondo.app.operations import data, gateway, lake, models, people, resources, running, trainings
 from tondo.app.operations.declaring import Operation
-from tondo.app.surface.remote import Remote
 
 DONE, FAILED, REFUSED = "done", "failed", "refused"
 ORDERS = """order_id,customer_id,amount,items,ordered_at,returned

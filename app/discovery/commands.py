@@ -8,10 +8,10 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.results import Result
+from tondo.app.client.session import here, library, platform
 from tondo.app.data.commands.statistics import statistics_text
 from tondo.app.surface.output import Output, OutputOption, as_yaml, note, show_list, show_one
-from tondo.app.surface.results import Result
-from tondo.app.surface.session import here, library, platform
 from tondo.app.surface.shared_options import takes
 
 ProjectOption = Annotated[

@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.session import here, pairs
 from tondo.app.errors import NotFound, TondoError, usage
 from tondo.app.runs.commands.training import left_out_text, train_text
 from tondo.app.surface.output import (
@@ -27,7 +28,6 @@ from tondo.app.surface.output import (
     show_one,
 )
 from tondo.app.surface.progress import progress
-from tondo.app.surface.session import here, pairs
 from tondo.app.surface.shared_options import reads_files
 from tondo.app.times import read_moment, written
 from tondo.features.number_text import score_text

@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.session import here, platform
 from tondo.app.surface.output import (
     Output,
     OutputOption,
@@ -17,7 +18,6 @@ from tondo.app.surface.output import (
     show_one,
 )
 from tondo.app.surface.progress import progress
-from tondo.app.surface.session import here, platform
 
 app = typer.Typer(help="Check data drift and live model quality.", no_args_is_help=True)
 

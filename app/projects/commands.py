@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.catalog.kinds import KINDS, kind_of
+from tondo.app.client.next_hint import show_next
+from tondo.app.client.session import here, platform
 from tondo.app.errors import TondoError, Usage, usage
-from tondo.app.surface.next_hint import show_next
 from tondo.app.surface.output import (
     Columns,
     Output,
@@ -25,11 +26,10 @@ from tondo.app.surface.output import (
     show_list,
     show_one,
 )
-from tondo.app.surface.session import here, platform
 
 if TYPE_CHECKING:
+    from tondo.app.client.remote import RemoteChange
     from tondo.app.projects.service.applying import PlannedChange
-    from tondo.app.surface.remote import RemoteChange
 
 _MARKS = {"create": "+", "meaning": "~", "text": "=", "delete": "-", "unchanged": " "}
 _MEANS = {
@@ -260,8 +260,8 @@ def _prints(change: Mapping[str, Any]) -> str:
 @contextmanager
 def _changing(paths: Sequence[Path]) -> Iterator[PlannedChange | RemoteChange]:
     """Plans to apply the paths, to an installation here or elsewhere."""
+    from tondo.app.client.remote import Remote
     from tondo.app.projects.service.applying import change
-    from tondo.app.surface.remote import Remote
 
     installation = here()
     if isinstance(installation, Remote):

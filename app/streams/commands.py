@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
+from tondo.app.client.session import here
 from tondo.app.surface.output import Output, OutputOption, counted, show_one
-from tondo.app.surface.session import here
 
 SourceArgument = Annotated[str, typer.Argument(help="A source that follows a topic.")]
 

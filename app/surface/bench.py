@@ -8,9 +8,9 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.session import platform
 from tondo.app.errors import BadInput
 from tondo.app.surface.output import as_json, note, say
-from tondo.app.surface.session import platform
 
 
 def bench(

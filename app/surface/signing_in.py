@@ -8,9 +8,9 @@ from typing import Annotated
 
 import typer
 
+from tondo.app.client.session import refuse_in_job
 from tondo.app.errors import usage
 from tondo.app.surface.output import note, say
-from tondo.app.surface.session import refuse_in_job
 
 
 def login(

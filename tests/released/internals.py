@@ -42,7 +42,7 @@ def command_tree() -> Any:
 
 def remote_class() -> type[Any]:
     """The class of what ``tondo.connect()`` returns."""
-    from tondo.app.surface.remote import Remote
+    from tondo.app.client.remote import Remote
 
     return Remote
 

@@ -11,7 +11,7 @@ import pandas as pd
 import polars as pl
 import pytest
 
-from tondo.app.surface.arrow_tables import arrow_table
+from tondo.app.client.arrow_tables import arrow_table
 from tondo.features.errors import BadInput
 
 NAN = float("nan")

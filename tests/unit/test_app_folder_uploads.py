@@ -10,11 +10,11 @@ import tondo as python_api
 from tests.conftest import Tondo
 from tests.loopback import on_port
 from tondo.app.api.application import build_app
+from tondo.app.client import connection
+from tondo.app.client.connection import Connection
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.jobs.work import Desk
-from tondo.app.surface import connection
-from tondo.app.surface.connection import Connection
 from tondo.features.reading.files import data_files
 
 PARTITIONS = ("card=a/day=1", "card=b%2Fc d/day=1", "card=é&+/day=__HIVE_DEFAULT_PARTITION__")

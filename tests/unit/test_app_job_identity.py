@@ -26,6 +26,7 @@ from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.store import Put
+from tondo.app.client import session
 from tondo.app.control.client import whoami
 from tondo.app.control.service import ControlService
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
@@ -38,7 +39,6 @@ from tondo.app.installation.settings import SUBMITTER_VARIABLE, load_settings
 from tondo.app.runs.service import training
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot
-from tondo.app.surface import session
 from tondo.serving.errors import Forbidden, Unauthorized
 
 FAMILY = "shop.returned"

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.app.catalog.specs import read_duration as from_yaml
+from tondo.app.client.session import pairs
 from tondo.app.data.service.ingest import typed_value
 from tondo.app.errors import BadInput, Usage, usage
-from tondo.app.surface.session import pairs
 from tondo.app.times import read_as_of, read_duration, read_moment, read_span, written
 from tondo.features.durations import DAY, MINUTE
 

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from tondo.app.client.arguments import Span, span_text
+from tondo.app.client.python_wording import in_python_terms
 from tondo.app.errors import TondoError
-from tondo.app.surface.installation.arguments import Span, span_text
-from tondo.app.surface.python_wording import in_python_terms
 from tondo.app.times import read_span
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import data_file

@@ -22,6 +22,10 @@ from tests.unit.conftest import MODEL, PROJECT
 from tondo.app.api.application import build_app
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.store import Put
+from tondo.app.client import connection
+from tondo.app.client import remote as remote_module
+from tondo.app.client.connection import Connection
+from tondo.app.client.remote import Remote
 from tondo.app.errors import AppError, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.http import problem
@@ -30,10 +34,6 @@ from tondo.app.installation.jobs.work import Desk
 from tondo.app.runs.service import training
 from tondo.app.runs.service.model_files import model_file
 from tondo.app.runs.service.request import RunRequest
-from tondo.app.surface import connection
-from tondo.app.surface import remote as remote_module
-from tondo.app.surface.connection import Connection
-from tondo.app.surface.remote import Remote
 from tondo.features import BadInput, Conflict, NotFound, TondoError
 from tondo.serving.web.problem import headers_of, status_of
 from tondo.training.gallery import Lineage, ModelVersion

@@ -10,11 +10,11 @@ import pytest
 
 from tests.unit.conftest import PROJECT
 from tondo.app.alerts.service.data_alerts import stale_alerts
+from tondo.app.client.opening import open as tondo_at
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.home import Home
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.app.slo.service.ledger import LevelLedger
-from tondo.app.surface.opening import open as tondo_at
 from tondo.features.clock import SystemClock
 from tondo.features.durations import DAY, HOUR, MINUTE
 

@@ -21,7 +21,7 @@ import pytest
 
 import tondo
 import tondo.features as f
-from tondo.app.surface.in_job import JobStore
+from tondo.app.client.in_job import JobStore
 from tondo.features import TondoError
 from tondo.features.boundary import Unexpected, boundary, wrapped
 from tondo.features.errors import is_transient

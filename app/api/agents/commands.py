@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.app.surface.session import here
+from tondo.app.client.session import here
 
 
 def mcp() -> None:

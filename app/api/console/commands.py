@@ -6,8 +6,8 @@ from typing import Annotated
 
 import typer
 
+from tondo.app.client.session import platform
 from tondo.app.surface.output import say
-from tondo.app.surface.session import platform
 
 
 def console(
@@ -24,9 +24,9 @@ def console(
 
 def _address() -> str:
     """An address that opens a session within a minute, for who runs this command."""
+    from tondo.app.client.opening import connect
     from tondo.app.errors import Unavailable
     from tondo.app.installation.settings import elsewhere
-    from tondo.app.surface.opening import connect
 
     place = elsewhere()
     if place is None:

@@ -7,9 +7,9 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.session import here
 from tondo.app.errors import DamagedData, usage
 from tondo.app.surface.output import Output, OutputOption, brief, fields, show_list
-from tondo.app.surface.session import here
 
 app = typer.Typer(help="Show who changed what, and check the record.", invoke_without_command=True)
 

@@ -9,6 +9,8 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.next_hint import show_next
+from tondo.app.client.session import here, library, pairs, platform
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
 from tondo.app.data.service.load_remarks import left_out_remarks
@@ -16,7 +18,6 @@ from tondo.app.discovery import commands as discovery
 from tondo.app.discovery.commands import ProjectOption
 from tondo.app.errors import usage
 from tondo.app.streams import commands as topics
-from tondo.app.surface.next_hint import show_next
 from tondo.app.surface.output import (
     Output,
     OutputOption,
@@ -28,7 +29,6 @@ from tondo.app.surface.output import (
     show_one,
 )
 from tondo.app.surface.progress import progress
-from tondo.app.surface.session import here, library, pairs, platform
 from tondo.app.surface.shared_options import reads_files
 
 app = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)

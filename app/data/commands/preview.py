@@ -10,9 +10,9 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.session import here
 from tondo.app.discovery.commands import ProjectOption
 from tondo.app.surface.output import Output, OutputOption, note, say, show_list, show_one
-from tondo.app.surface.session import here
 from tondo.app.surface.shared_options import reads_files
 
 _LONGEST = 24

@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.session import here, pairs
 from tondo.app.discovery.commands import ProjectOption
 from tondo.app.errors import Usage
 from tondo.app.surface.output import (
@@ -19,7 +20,6 @@ from tondo.app.surface.output import (
     show_list,
     show_one,
 )
-from tondo.app.surface.session import here, pairs
 from tondo.app.surface.shared_options import reads_files, takes
 
 sets = typer.Typer(help="Create, inspect and rebuild training sets.", no_args_is_help=True)

@@ -8,9 +8,9 @@ from typing import Annotated, Any
 import orjson
 import typer
 
+from tondo.app.client.session import here
 from tondo.app.errors import Usage
 from tondo.app.surface.output import Output, OutputOption, aligned, as_json, brief, note, show_one
-from tondo.app.surface.session import here
 
 _WIDEST = 60
 

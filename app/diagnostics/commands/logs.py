@@ -7,8 +7,8 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.session import here, platform
 from tondo.app.surface.output import Output, OutputOption, brief, note, say, show_list
-from tondo.app.surface.session import here, platform
 
 
 def logs(
@@ -25,7 +25,7 @@ def logs(
 
     Members of a project get the lines about its models, feature services and streams.
     """
-    from tondo.app.surface.python_api import Store
+    from tondo.app.client.local import Store
 
     installation = here()
     rows = installation.logs(request, since)

@@ -9,8 +9,8 @@ from typing import Annotated
 
 import typer
 
+from tondo.app.client.session import here
 from tondo.app.surface.output import Output, OutputOption, all_visible, show_one
-from tondo.app.surface.session import here
 
 _PAUSE_S = 2.0
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
+from tondo.app.client.session import here, platform
 from tondo.app.errors import AppError, Usage
 from tondo.app.surface.output import (
     Output,
@@ -21,7 +22,6 @@ from tondo.app.surface.output import (
     show_list,
     show_one,
 )
-from tondo.app.surface.session import here, platform
 
 if TYPE_CHECKING:
     from tondo.app.llm.service.evaluation import VersionScore

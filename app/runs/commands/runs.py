@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.session import here
 from tondo.app.errors import usage
 from tondo.app.surface.output import (
     Output,
@@ -23,7 +24,6 @@ from tondo.app.surface.output import (
     show_one,
 )
 from tondo.app.surface.progress import progress
-from tondo.app.surface.session import here
 
 app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_help=True)
 

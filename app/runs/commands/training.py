@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.surface.next_hint import show_next
+from tondo.app.client.next_hint import show_next
+from tondo.app.client.session import here, pairs
 from tondo.app.surface.output import Output, OutputOption, cell, is_confirmed, note, show_one
 from tondo.app.surface.progress import progress
-from tondo.app.surface.session import here, pairs
 
 if TYPE_CHECKING:
-    from tondo.app.surface.results import Result
+    from tondo.app.client.results import Result
 
 
 Family = Annotated[str, typer.Argument(help="A model family, e.g. flights.arrival_delay.")]
@@ -103,8 +103,8 @@ def run_training(
     is_local: bool | None,
 ) -> Result:
     """Runs a training and shows its progress. Ctrl-C cancels it."""
+    from tondo.app.client.remote import Remote
     from tondo.app.installation.cluster import in_ray_job
-    from tondo.app.surface.remote import Remote
 
     here()._warn_of_other_code(model, project)
     if is_local is None:

@@ -8,6 +8,8 @@ from typing import Annotated, Any
 
 import typer
 
+from tondo.app.client.next_hint import show_next
+from tondo.app.client.session import pairs
 from tondo.app.runs.commands.training import (
     Family,
     Local,
@@ -17,9 +19,7 @@ from tondo.app.runs.commands.training import (
     run_training,
     train_text,
 )
-from tondo.app.surface.next_hint import show_next
 from tondo.app.surface.output import Output, OutputOption, aligned, cell, counted, show_one
-from tondo.app.surface.session import pairs
 
 _SHOWN = 10
 

@@ -11,11 +11,11 @@ from typing import Any
 
 from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, PAUSED, SHADOW, STEADY
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
+from tondo.app.client.local import Store
+from tondo.app.client.remote import Remote
 from tondo.app.data.service.load_remarks import left_out_remarks, rejection_remarks
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.resources.service.waiting import wait_for
-from tondo.app.surface.python_api import Store
-from tondo.app.surface.remote import Remote
 from tondo.features.naming import short_name
 from tondo.features.number_text import score_text
 

@@ -8,8 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from tondo.app import operations
-from tondo.app.data.service.load_remarks import rejection_remarks
-from tondo.app.surface.installation.arguments import (
+from tondo.app.client.arguments import (
     Length,
     Moment,
     Rows,
@@ -22,8 +21,9 @@ from tondo.app.surface.installation.arguments import (
     split_written,
     time_text,
 )
-from tondo.app.surface.installation.calls import Calls
-from tondo.app.surface.results import Listing, Result, has_notes
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result, has_notes
+from tondo.app.data.service.load_remarks import rejection_remarks
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -106,7 +106,7 @@ class Features(Calls):
         ones add only their new rows, and raise Conflict if they have corrections. The other options
         say how the rows are written, such as ``times="Europe/Berlin"``.
         """
-        from tondo.app.surface.arrow_tables import load_readable
+        from tondo.app.client.arrow_tables import load_readable
 
         request: dict[str, Any] = {"stream": stream, "again": again, "replace": span_text(replace)}
         request |= {"written": written, "definitions": self._definitions(project)}
@@ -143,7 +143,7 @@ class Features(Calls):
 
         Rows keep their order and their other columns. An unnamed pandas index is dropped.
         """
-        from tondo.app.surface.arrow_tables import with_added_columns
+        from tondo.app.client.arrow_tables import with_added_columns
 
         options: dict[str, Any] = {
             "time": time,

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from tondo.app import operations
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result
 from tondo.app.errors import BadInput
-from tondo.app.surface.installation.calls import Calls
-from tondo.app.surface.results import Listing, Result
 from tondo.features.durations import as_duration, is_duration
 
 

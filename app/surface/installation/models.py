@@ -9,9 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 from tondo.app import operations
-from tondo.app.errors import BadInput
-from tondo.app.models.service.given_model import model_file
-from tondo.app.surface.installation.arguments import (
+from tondo.app.client.arguments import (
     Length,
     Moment,
     Written,
@@ -19,8 +17,10 @@ from tondo.app.surface.installation.arguments import (
     split_written,
     time_text,
 )
-from tondo.app.surface.installation.calls import Calls
-from tondo.app.surface.results import Listing, Result
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result
+from tondo.app.errors import BadInput
+from tondo.app.models.service.given_model import model_file
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -110,7 +110,7 @@ class Models(Calls):
 
         For two towers, ``part`` (query or item) returns the vectors of one side instead.
         """
-        from tondo.app.surface.arrow_tables import with_added_columns
+        from tondo.app.client.arrow_tables import with_added_columns
 
         with self._scratch() as folder:
             write = partial(self.write_predictions, reference, time=time, part=part, **written)

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app import operations
-from tondo.app.surface.installation.arguments import Length, length_text, since_text
-from tondo.app.surface.installation.calls import Calls, with_warnings
+from tondo.app.client.arguments import Length, length_text, since_text
+from tondo.app.client.calls import Calls, with_warnings
+from tondo.app.client.results import Listing, Result, has_notes
 from tondo.app.surface.output import note
-from tondo.app.surface.results import Listing, Result, has_notes
 
 _PAGE = 10_000
 """As many rows as an operation returns at most."""

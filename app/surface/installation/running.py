@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from tondo.app import operations
-from tondo.app.surface.installation.arguments import (
+from tondo.app.client.arguments import (
     Length,
     Moment,
     json_row,
     length_text,
     time_text,
 )
-from tondo.app.surface.installation.calls import Calls
-from tondo.app.surface.results import Listing, Result
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result
 
 
 class Running(Calls):

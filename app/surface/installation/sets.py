@@ -7,13 +7,13 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app import operations
-from tondo.app.errors import BadInput
-from tondo.app.surface.installation.arguments import (
+from tondo.app.client.arguments import (
     Moment,
     time_text,
 )
+from tondo.app.client.results import Listing, Result
+from tondo.app.errors import BadInput
 from tondo.app.surface.installation.features import Features
-from tondo.app.surface.results import Listing, Result
 
 
 class Sets(Features):

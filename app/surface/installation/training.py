@@ -9,16 +9,16 @@ from time import sleep
 from typing import Any
 
 from tondo.app import operations
-from tondo.app.errors import AppError, TondoError, Usage
-from tondo.app.installation.current_project import project_here
-from tondo.app.surface.installation.arguments import (
+from tondo.app.client.arguments import (
     Length,
     as_texts,
     length_text,
 )
-from tondo.app.surface.installation.calls import Calls
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result
+from tondo.app.errors import AppError, TondoError, Usage
+from tondo.app.installation.current_project import project_here
 from tondo.app.surface.progress import Advance, no_progress, progress
-from tondo.app.surface.results import Listing, Result
 
 _POLL_S = 0.5
 _log = logging.getLogger("tondo.training")

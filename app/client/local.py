@@ -12,14 +12,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.names import STORED
+from tondo.app.client.arguments import project_paths
+from tondo.app.client.calls import with_warnings
+from tondo.app.client.results import Result
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.projects.service import applying
 from tondo.app.surface.installation import Installation
-from tondo.app.surface.installation.arguments import project_paths
-from tondo.app.surface.installation.calls import with_warnings
 from tondo.app.surface.progress import Advance, no_progress, progress
-from tondo.app.surface.results import Result
 from tondo.features.frozen import ByValue
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ class Store(Installation):
         out: str | Path = "",
         **arguments: Any,
     ) -> Any:
-        from tondo.app.surface.arrow_tables import files_in
+        from tondo.app.client.arrow_tables import files_in
 
         home = self._platform.home.root
         with files_in(operation, files or {}, home) as paths, progress(title) as advance:
@@ -211,7 +211,7 @@ class Store(Installation):
 
     @contextmanager
     def _scratch(self) -> Iterator[Path]:
-        from tondo.app.surface.arrow_tables import scratch
+        from tondo.app.client.arrow_tables import scratch
 
         with scratch(self._platform.home.root) as folder:
             yield folder

@@ -7,15 +7,15 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tondo.app.client.local import Store
 from tondo.app.errors import Usage
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.current_project import project_here
 from tondo.app.installation.jobs.submitters import current_submitter
-from tondo.app.surface.python_api import Store
 from tondo.features.boundary import boundary
 
 if TYPE_CHECKING:
-    from tondo.app.surface.remote import Remote
+    from tondo.app.client.remote import Remote
 
 __all__ = ["Store", "connect", "open"]
 
@@ -29,7 +29,7 @@ def open(home: str | os.PathLike[str] | None = None, *, config: Path | None = No
     """
     config = None if config is None else Path(config)
     if (submitter := current_submitter()) is not None:
-        from tondo.app.surface.in_job import open_in_job
+        from tondo.app.client.in_job import open_in_job
 
         return open_in_job(submitter, None if home is None else Path(home), config)
     installation = open_platform(config, None if home is None else Path(home))
@@ -43,7 +43,7 @@ def connect(url: str, key: str = "") -> Remote:
     Without an API ``key``, you are who ``tondo login`` has signed in. In a job, you are whoever
     submitted it, and another platform needs a key.
     """
-    from tondo.app.surface.remote import Remote
+    from tondo.app.client.remote import Remote
 
     submitter = None if key else current_submitter()
     if submitter is None:
@@ -53,6 +53,6 @@ def connect(url: str, key: str = "") -> Remote:
         raise Usage(
             what, "Pass one. For the job's own platform, use tondo.open() without TONDO_URL."
         )
-    from tondo.app.surface.in_job import JobStore
+    from tondo.app.client.in_job import JobStore
 
     return JobStore(submitter)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import sys
 
+from tondo.app.client.session import here
 from tondo.app.errors import TondoError
 from tondo.app.surface.output import note
-from tondo.app.surface.session import here
 
 
 def show_next() -> None:

@@ -18,6 +18,10 @@ from tondo.app.access.private_urls import is_private
 from tondo.app.catalog.definitions import views_in
 from tondo.app.catalog.names import lent_views
 from tondo.app.catalog.resources import read_document
+from tondo.app.client.arrow_tables import files_in
+from tondo.app.client.calls import with_warnings
+from tondo.app.client.connection import Connection
+from tondo.app.client.results import Result
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.current_project import project_here
 from tondo.app.models.service.batch_predictions import is_lake_table
@@ -25,12 +29,8 @@ from tondo.app.operations.declaring import ROWS, Operation, Page
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.sending import packed
 from tondo.app.runs.service.request import job_of
-from tondo.app.surface.arrow_tables import files_in
-from tondo.app.surface.connection import Connection
 from tondo.app.surface.installation import Installation
-from tondo.app.surface.installation.calls import with_warnings
 from tondo.app.surface.progress import Advance, no_progress, progress
-from tondo.app.surface.results import Result
 from tondo.features.offline.outputs import check_output
 
 if TYPE_CHECKING:

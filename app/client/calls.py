@@ -10,8 +10,8 @@ from tempfile import TemporaryDirectory
 from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
+from tondo.app.client.results import Result
 from tondo.app.surface.progress import Advance, no_progress
-from tondo.app.surface.results import Result
 from tondo.features.boundary import boundary
 
 if TYPE_CHECKING:
@@ -93,8 +93,8 @@ class Calls(ABC):
         """The result of ``_load``, and the warnings that only the files reveal."""
         from tondo.app.catalog.documents import document_of
         from tondo.app.catalog.resources import Stored
+        from tondo.app.client.arguments import project_paths
         from tondo.app.projects.service.loading.paths import load_paths
-        from tondo.app.surface.installation.arguments import project_paths
 
         resources, whole, warnings = load_paths(project_paths(paths), self._known_views())
         documents = [document_of(Stored(each, 0, 0, 0, 0)) for each in resources]

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
+from tondo.app.client.python_wording import in_python_terms
 from tondo.app.errors import BadInput, TondoError
-from tondo.app.surface.python_wording import in_python_terms
 from tondo.features.frames.files import (
     restored,
     stored_table,

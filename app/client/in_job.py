@@ -14,6 +14,9 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from tondo.app.access.roles import EVERYWHERE, Role
 from tondo.app.catalog.names import STORED
+from tondo.app.client.local import Store
+from tondo.app.client.remote import Remote
+from tondo.app.client.results import Result
 from tondo.app.errors import Usage
 from tondo.app.installation.audit_log.record import on_record
 from tondo.app.installation.cluster import in_ray_job
@@ -24,9 +27,6 @@ from tondo.app.installation.jobs.ray_jobs import chosen_id
 from tondo.app.installation.jobs.submitters import Submitter, job_token
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.surface.progress import Advance, no_progress
-from tondo.app.surface.python_api import Store
-from tondo.app.surface.remote import Remote
-from tondo.app.surface.results import Result
 from tondo.serving.errors import Forbidden
 
 if TYPE_CHECKING:

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 from tondo.app.errors import Usage
 
 if TYPE_CHECKING:
+    from tondo.app.client.local import Store
+    from tondo.app.client.remote import Remote
     from tondo.app.installation.compose import Platform
     from tondo.app.installation.jobs.submitters import Submitter
-    from tondo.app.surface.python_api import Store
-    from tondo.app.surface.remote import Remote
     from tondo.features.library import Library
 
 
@@ -32,7 +32,7 @@ _current: ContextVar[_Session] = ContextVar("tondo_session")
 @contextmanager
 def new_session(command: str = "this command") -> Iterator[None]:
     """One run of a command, which opens the installation at most once."""
-    from tondo.app.surface.results import has_notes
+    from tondo.app.client.results import has_notes
 
     token, noted = _current.set(_Session(command)), has_notes.set(True)
     try:
@@ -58,7 +58,7 @@ def platform() -> Platform:
 
     session = _current.get()
     if (submitter := _submitter()) is not None:
-        from tondo.app.surface.in_job import local_platform
+        from tondo.app.client.in_job import local_platform
 
         if session.platform is None:
             session.platform = local_platform(submitter, session.command, session.config)
@@ -76,15 +76,15 @@ def here() -> Store | Remote:
     from tondo.app.installation.settings import elsewhere
 
     if (submitter := _submitter()) is not None:
-        from tondo.app.surface.in_job import JobStore, OperatorStore, is_operator
+        from tondo.app.client.in_job import JobStore, OperatorStore, is_operator
 
         is_direct = is_operator(submitter)
         return OperatorStore(submitter, platform()) if is_direct else JobStore(submitter)
     if (place := elsewhere()) is not None:
-        from tondo.app.surface.opening import connect
+        from tondo.app.client.opening import connect
 
         return connect(*place)
-    from tondo.app.surface.python_api import Store
+    from tondo.app.client.local import Store
 
     return Store(platform())
 
@@ -94,7 +94,7 @@ def refuse_in_job() -> None:
     from tondo.app.installation.jobs.submitters import current_submitter
 
     if (submitter := current_submitter()) is not None:
-        from tondo.app.surface.in_job import is_operator, refuse
+        from tondo.app.client.in_job import is_operator, refuse
 
         if not is_operator(submitter):
             refuse(submitter, _current.get().command)
