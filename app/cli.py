@@ -37,8 +37,8 @@ from tondo.app.projects import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
 from tondo.app.surface import bench, demo, signing_in
-from tondo.app.surface.output import note
-from tondo.app.surface.repeated_options import repeated_option_warnings
+from tondo.app.terminal.output import note
+from tondo.app.terminal.repeated_options import repeated_option_warnings
 from tondo.features.boundary import Unexpected, is_from_user_code, summary_of, wrapped
 from tondo.features.errors import is_transient
 

@@ -8,7 +8,7 @@ import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import usage
-from tondo.app.surface.output import Output, OutputOption, brief, say, show_list
+from tondo.app.terminal.output import Output, OutputOption, brief, say, show_list
 
 app = typer.Typer(help="See, silence and test alerts.", no_args_is_help=True)
 

@@ -9,8 +9,8 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.surface.output import Output, OutputOption, brief, counted, note, say, show_list
-from tondo.app.surface.progress import progress
+from tondo.app.terminal.output import Output, OutputOption, brief, counted, note, say, show_list
+from tondo.app.terminal.progress import progress
 
 
 class Where(StrEnum):

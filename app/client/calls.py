@@ -11,7 +11,7 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.results import Result
-from tondo.app.surface.progress import Advance, no_progress
+from tondo.app.terminal.progress import Advance, no_progress
 from tondo.features.boundary import boundary
 
 if TYPE_CHECKING:

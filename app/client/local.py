@@ -19,7 +19,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.projects.service import applying
 from tondo.app.surface.installation import Installation
-from tondo.app.surface.progress import Advance, no_progress, progress
+from tondo.app.terminal.progress import Advance, no_progress, progress
 from tondo.features.frozen import ByValue
 
 if TYPE_CHECKING:

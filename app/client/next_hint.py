@@ -6,7 +6,7 @@ import sys
 
 from tondo.app.client.session import here
 from tondo.app.errors import TondoError
-from tondo.app.surface.output import note
+from tondo.app.terminal.output import note
 
 
 def show_next() -> None:

@@ -30,7 +30,7 @@ from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.sending import packed
 from tondo.app.runs.service.request import job_of
 from tondo.app.surface.installation import Installation
-from tondo.app.surface.progress import Advance, no_progress, progress
+from tondo.app.terminal.progress import Advance, no_progress, progress
 from tondo.features.offline.outputs import check_output
 
 if TYPE_CHECKING:

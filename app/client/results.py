@@ -8,7 +8,7 @@ from contextvars import ContextVar
 from html import escape
 from typing import TYPE_CHECKING, Any
 
-from tondo.app.surface.output import aligned, as_yaml, cell, plain
+from tondo.app.terminal.output import aligned, as_yaml, cell, plain
 
 if TYPE_CHECKING:
     import pyarrow as pa

@@ -11,8 +11,8 @@ import typer
 from tondo.app.client.results import Result
 from tondo.app.client.session import here, library, platform
 from tondo.app.data.commands.statistics import statistics_text
-from tondo.app.surface.output import Output, OutputOption, as_yaml, note, show_list, show_one
-from tondo.app.surface.shared_options import takes
+from tondo.app.terminal.output import Output, OutputOption, as_yaml, note, show_list, show_one
+from tondo.app.terminal.shared_options import takes
 
 ProjectOption = Annotated[
     Path | None,

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.surface.output import Output, OutputOption, aligned, cell, note, show_one
-from tondo.app.surface.progress import progress
+from tondo.app.terminal.output import Output, OutputOption, aligned, cell, note, show_one
+from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -9,7 +9,7 @@ import typer
 from tondo.app.access.roles import ROLES
 from tondo.app.client.session import here
 from tondo.app.errors import usage
-from tondo.app.surface.output import Output, OutputOption, brief, note, say, show_list
+from tondo.app.terminal.output import Output, OutputOption, brief, note, say, show_list
 
 app = typer.Typer(help="Create, list and revoke API keys.", no_args_is_help=True)
 

@@ -11,7 +11,7 @@ import typer
 from tondo.app.client.session import here, pairs
 from tondo.app.errors import NotFound, TondoError, usage
 from tondo.app.runs.commands.training import left_out_text, train_text
-from tondo.app.surface.output import (
+from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,
@@ -27,8 +27,8 @@ from tondo.app.surface.output import (
     show_list,
     show_one,
 )
-from tondo.app.surface.progress import progress
-from tondo.app.surface.shared_options import reads_files
+from tondo.app.terminal.progress import progress
+from tondo.app.terminal.shared_options import reads_files
 from tondo.app.times import read_moment, written
 from tondo.features.number_text import score_text
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.client.session import here, platform
-from tondo.app.surface.output import (
+from tondo.app.terminal.output import (
     Output,
     OutputOption,
     aligned,
@@ -17,7 +17,7 @@ from tondo.app.surface.output import (
     show_list,
     show_one,
 )
-from tondo.app.surface.progress import progress
+from tondo.app.terminal.progress import progress
 
 app = typer.Typer(help="Check data drift and live model quality.", no_args_is_help=True)
 

@@ -14,7 +14,7 @@ from tondo.app.catalog.kinds import KINDS, kind_of
 from tondo.app.client.next_hint import show_next
 from tondo.app.client.session import here, platform
 from tondo.app.errors import TondoError, Usage, usage
-from tondo.app.surface.output import (
+from tondo.app.terminal.output import (
     Columns,
     Output,
     OutputOption,

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.surface.output import Output, OutputOption, counted, show_one
+from tondo.app.terminal.output import Output, OutputOption, counted, show_one
 
 SourceArgument = Annotated[str, typer.Argument(help="A source that follows a topic.")]
 

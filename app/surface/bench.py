@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.client.session import platform
 from tondo.app.errors import BadInput
-from tondo.app.surface.output import as_json, note, say
+from tondo.app.terminal.output import as_json, note, say
 
 
 def bench(

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.surface.output import Output, OutputOption, note, show_one
-from tondo.app.surface.progress import progress
+from tondo.app.terminal.output import Output, OutputOption, note, show_one
+from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
     from tondo.app.demo import Report, Step

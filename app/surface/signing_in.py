@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.client.session import refuse_in_job
 from tondo.app.errors import usage
-from tondo.app.surface.output import note, say
+from tondo.app.terminal.output import note, say
 
 
 def login(

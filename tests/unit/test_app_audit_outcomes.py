@@ -20,7 +20,7 @@ from tondo.app.installation.audit_log import record as change_record
 from tondo.app.installation.audit_log.record import on_record, put_on_record
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.operations.audit_entries import outcome_in
-from tondo.app.surface.output import Output
+from tondo.app.terminal.output import Output
 from tondo.genai_gateway.records.chain import chained_line
 from tondo.serving.errors import Forbidden
 

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from tondo.app.models.commands import _metric_cells
-from tondo.app.surface.output import Output, aligned, brief, cell, note, say, show_list, show_one
+from tondo.app.terminal.output import Output, aligned, brief, cell, note, say, show_list, show_one
 
 LONG = "flights.arrival_delay-20261124-211936-259d"
 ROWS = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tondo.app.runs.service.run import ProgressText
-from tondo.app.surface.progress import Lines, Pace, progress
+from tondo.app.terminal.progress import Lines, Pace, progress
 from tondo.training.progress import Progress
 
 

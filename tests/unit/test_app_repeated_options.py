@@ -5,7 +5,7 @@ from __future__ import annotations
 import typer
 
 from tondo.app.cli import app
-from tondo.app.surface.repeated_options import repeated_option_warnings
+from tondo.app.terminal.repeated_options import repeated_option_warnings
 
 
 def commands(command, words=()):

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.surface.output import say
+from tondo.app.terminal.output import say
 
 
 def console(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.surface.output import note, say
+from tondo.app.terminal.output import note, say
 
 app = typer.Typer(help="MLflow's server, for scripts that use its client.", no_args_is_help=True)
 

@@ -9,7 +9,7 @@ import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import DamagedData, usage
-from tondo.app.surface.output import Output, OutputOption, brief, fields, show_list
+from tondo.app.terminal.output import Output, OutputOption, brief, fields, show_list
 
 app = typer.Typer(help="Show who changed what, and check the record.", invoke_without_command=True)
 

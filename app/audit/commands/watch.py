@@ -12,7 +12,7 @@ import typer
 from tondo.app.audit.commands.audit import action_in
 from tondo.app.client.session import here
 from tondo.app.errors import usage
-from tondo.app.surface.output import Output, OutputOption, as_yaml, brief, say
+from tondo.app.terminal.output import Output, OutputOption, as_yaml, brief, say
 
 
 def watch(

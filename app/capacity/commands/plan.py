@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tondo.app.errors import usage
-from tondo.app.surface.output import Output, OutputOption, show_one
+from tondo.app.terminal.output import Output, OutputOption, show_one
 
 if TYPE_CHECKING:
     from tondo.app.capacity.service.plan import Plan

@@ -8,7 +8,7 @@ from tondo.app.capacity.service.nodes import Nodes
 from tondo.app.capacity.service.plan import Plan
 from tondo.app.capacity.service.prices import NodeType, Prices
 from tondo.app.capacity.service.workload import Workload
-from tondo.app.surface.output import aligned, counted
+from tondo.app.terminal.output import aligned, counted
 
 _UNITS = ("bytes", "kB", "MB", "GB", "TB", "PB", "EB")
 _UNKNOWN = "-"

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from tondo.app.surface.output import note, say
+from tondo.app.terminal.output import note, say
 
 
 def kubernetes(

@@ -10,8 +10,8 @@ import typer
 
 from tondo.app.client.next_hint import show_next
 from tondo.app.client.session import here, platform, use_config
-from tondo.app.surface.output import Output, OutputOption, fields, note, say, show_list
-from tondo.app.surface.progress import progress
+from tondo.app.terminal.output import Output, OutputOption, fields, note, say, show_list
+from tondo.app.terminal.progress import progress
 
 
 def up(

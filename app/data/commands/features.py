@@ -18,7 +18,7 @@ from tondo.app.discovery import commands as discovery
 from tondo.app.discovery.commands import ProjectOption
 from tondo.app.errors import usage
 from tondo.app.streams import commands as topics
-from tondo.app.surface.output import (
+from tondo.app.terminal.output import (
     Output,
     OutputOption,
     aligned,
@@ -28,8 +28,8 @@ from tondo.app.surface.output import (
     note,
     show_one,
 )
-from tondo.app.surface.progress import progress
-from tondo.app.surface.shared_options import reads_files
+from tondo.app.terminal.progress import progress
+from tondo.app.terminal.shared_options import reads_files
 
 app = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
 

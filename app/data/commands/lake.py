@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.surface.output import Output, OutputOption, brief, fields, note, show_list
+from tondo.app.terminal.output import Output, OutputOption, brief, fields, note, show_list
 
 app = typer.Typer(help="Inspect and maintain the lake's tables.", no_args_is_help=True)
 

@@ -11,7 +11,7 @@ import typer
 from tondo.app.client.session import here, pairs
 from tondo.app.discovery.commands import ProjectOption
 from tondo.app.errors import Usage
-from tondo.app.surface.output import (
+from tondo.app.terminal.output import (
     Output,
     OutputOption,
     as_yaml,
@@ -20,7 +20,7 @@ from tondo.app.surface.output import (
     show_list,
     show_one,
 )
-from tondo.app.surface.shared_options import reads_files, takes
+from tondo.app.terminal.shared_options import reads_files, takes
 
 sets = typer.Typer(help="Create, inspect and rebuild training sets.", no_args_is_help=True)
 

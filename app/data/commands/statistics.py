@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.surface.output import Output, OutputOption, aligned, brief, counted, show_one
+from tondo.app.terminal.output import Output, OutputOption, aligned, brief, counted, show_one
 from tondo.app.times import written
 
 _BARS = "▁▂▃▄▅▆▇█"

@@ -10,7 +10,7 @@ import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import Usage
-from tondo.app.surface.output import Output, OutputOption, aligned, as_json, brief, note, show_one
+from tondo.app.terminal.output import Output, OutputOption, aligned, as_json, brief, note, show_one
 
 _WIDEST = 60
 

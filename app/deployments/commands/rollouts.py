@@ -9,7 +9,7 @@ import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import usage
-from tondo.app.surface.output import Output, OutputOption, aligned, brief, say, show_one
+from tondo.app.terminal.output import Output, OutputOption, aligned, brief, say, show_one
 
 app = typer.Typer(help="Watch and control how new versions take over.", no_args_is_help=True)
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.client.session import here, platform
-from tondo.app.surface.output import Output, OutputOption, brief, note, say, show_list
+from tondo.app.terminal.output import Output, OutputOption, brief, note, say, show_list
 
 
 def logs(

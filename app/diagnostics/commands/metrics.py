@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import platform
-from tondo.app.surface.output import say
+from tondo.app.terminal.output import say
 
 app = typer.Typer(help="Watch the platform with Prometheus and Grafana.", no_args_is_help=True)
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.surface.output import Output, OutputOption, note, show_list
+from tondo.app.terminal.output import Output, OutputOption, note, show_list
 
 Row = Mapping[str, Any]
 

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.surface.output import Output, OutputOption, all_visible, show_one
+from tondo.app.terminal.output import Output, OutputOption, all_visible, show_one
 
 _PAUSE_S = 2.0
 

@@ -13,7 +13,7 @@ from rich.text import Text
 
 from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.diagnostics.commands.recent_traffic import between
-from tondo.app.surface.output import brief, counted
+from tondo.app.terminal.output import brief, counted
 
 Data = Mapping[str, Any]
 _WIDE = 1_000

@@ -10,7 +10,7 @@ import typer
 from tondo.app.client.session import here, platform
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.llm.commands import prompts
-from tondo.app.surface.output import Output, OutputOption, fields, note, say, show_list
+from tondo.app.terminal.output import Output, OutputOption, fields, note, say, show_list
 
 if TYPE_CHECKING:
     from tondo.app.installation.gateway_home import LlmHome

@@ -12,7 +12,7 @@ import typer
 
 from tondo.app.client.session import here, platform
 from tondo.app.errors import AppError, Usage
-from tondo.app.surface.output import (
+from tondo.app.terminal.output import (
     Output,
     OutputOption,
     as_yaml,

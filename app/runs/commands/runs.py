@@ -9,7 +9,7 @@ import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import usage
-from tondo.app.surface.output import (
+from tondo.app.terminal.output import (
     Output,
     OutputOption,
     aligned,
@@ -23,7 +23,7 @@ from tondo.app.surface.output import (
     show_list,
     show_one,
 )
-from tondo.app.surface.progress import progress
+from tondo.app.terminal.progress import progress
 
 app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_help=True)
 

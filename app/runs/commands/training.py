@@ -13,8 +13,8 @@ import typer
 
 from tondo.app.client.next_hint import show_next
 from tondo.app.client.session import here, pairs
-from tondo.app.surface.output import Output, OutputOption, cell, is_confirmed, note, show_one
-from tondo.app.surface.progress import progress
+from tondo.app.terminal.output import Output, OutputOption, cell, is_confirmed, note, show_one
+from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
     from tondo.app.client.results import Result

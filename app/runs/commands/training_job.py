@@ -15,8 +15,8 @@ from tondo.app.installation.compose import open_platform
 from tondo.app.runs.commands.training import train_text
 from tondo.app.runs.service.request import kept_request
 from tondo.app.runs.service.training import run_here
-from tondo.app.surface.output import note, say
-from tondo.app.surface.progress import progress
+from tondo.app.terminal.output import note, say
+from tondo.app.terminal.progress import progress
 
 
 def main(folder: Path) -> int:

@@ -19,7 +19,7 @@ from tondo.app.runs.commands.training import (
     run_training,
     train_text,
 )
-from tondo.app.surface.output import Output, OutputOption, aligned, cell, counted, show_one
+from tondo.app.terminal.output import Output, OutputOption, aligned, cell, counted, show_one
 
 _SHOWN = 10
 

@@ -13,8 +13,8 @@ import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import BadInput, usage
-from tondo.app.surface.output import Output, OutputOption, note, say, show_one
-from tondo.app.surface.shared_options import reads_files
+from tondo.app.terminal.output import Output, OutputOption, note, say, show_one
+from tondo.app.terminal.shared_options import reads_files
 from tondo.app.times import read_duration
 
 

@@ -11,7 +11,7 @@ from tondo.app import operations
 from tondo.app.client.arguments import Length, length_text, since_text
 from tondo.app.client.calls import Calls, with_warnings
 from tondo.app.client.results import Listing, Result, has_notes
-from tondo.app.surface.output import note
+from tondo.app.terminal.output import note
 
 _PAGE = 10_000
 """As many rows as an operation returns at most."""

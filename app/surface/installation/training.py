@@ -18,7 +18,7 @@ from tondo.app.client.calls import Calls
 from tondo.app.client.results import Listing, Result
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.current_project import project_here
-from tondo.app.surface.progress import Advance, no_progress, progress
+from tondo.app.terminal.progress import Advance, no_progress, progress
 
 _POLL_S = 0.5
 _log = logging.getLogger("tondo.training")

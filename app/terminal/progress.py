@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from tondo.app.surface.output import visible
+from tondo.app.terminal.output import visible
 
 Advance = Callable[[str, int, int], None]
 """Takes the current step, how much of it is done, and the total; 0 of 0 means unknown.
