@@ -14,6 +14,7 @@ from typing import Annotated, Any
 import typer
 
 from tondo import __version__
+from tondo.app.access import commands as signing_in
 from tondo.app.alerts import commands as alerts
 from tondo.app.api.agents import commands as agents
 from tondo.app.api.console import commands as console
@@ -36,7 +37,7 @@ from tondo.app.monitoring import commands as monitoring
 from tondo.app.projects import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
-from tondo.app.surface import bench, demo, signing_in
+from tondo.app.surface import bench, demo
 from tondo.app.terminal.output import note
 from tondo.app.terminal.repeated_options import repeated_option_warnings
 from tondo.features.boundary import Unexpected, is_from_user_code, summary_of, wrapped
