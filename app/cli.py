@@ -14,19 +14,21 @@ from typing import Annotated, Any
 import typer
 
 from tondo import __version__
-from tondo.app.access import commands as signing_in
+from tondo.app.access import commands as access
 from tondo.app.alerts import commands as alerts
 from tondo.app.api.agents import commands as agents
 from tondo.app.api.console import commands as console
 from tondo.app.api.tracking import commands as tracking
 from tondo.app.audit.commands import audit, watch
 from tondo.app.backup import commands as backup
-from tondo.app.capacity.commands import plan
+from tondo.app.capacity.commands import plan as capacity
 from tondo.app.client.session import new_session
 from tondo.app.cluster.commands import kubernetes, lifecycle
 from tondo.app.data.commands import features, lake, retrieval
 from tondo.app.deployments.commands import predictions, rollouts
-from tondo.app.diagnostics.commands import logs, metrics, slo, top
+from tondo.app.diagnostics.commands import logs, metrics, slo, status, top
+from tondo.app.discovery import commands as discovery
+from tondo.app.erasure import commands as erasure
 from tondo.app.errors import SettingsError, Usage
 from tondo.app.experiments import commands as experiments
 from tondo.app.installation import entry_point
@@ -34,9 +36,11 @@ from tondo.app.keys import commands as keys
 from tondo.app.llm.commands import gateway
 from tondo.app.models import commands as models
 from tondo.app.monitoring import commands as monitoring
-from tondo.app.projects import commands as resources
+from tondo.app.projects import commands as projects
+from tondo.app.resources import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
+from tondo.app.streams import commands as streams
 from tondo.app.surface import bench, demo
 from tondo.app.terminal.output import note
 from tondo.app.terminal.repeated_options import repeated_option_warnings
@@ -81,17 +85,17 @@ for command in (
     lifecycle.up,
     lifecycle.restart,
     lifecycle.down,
-    lifecycle.status,
-    lifecycle.doctor,
+    status.status,
+    status.doctor,
     lifecycle.env,
     backup.backup,
     backup.restore,
     backup.transfer,
     console.console,
-    resources.plan,
-    resources.diff,
-    resources.apply,
-    resources.undo,
+    projects.plan,
+    projects.diff,
+    projects.apply,
+    projects.undo,
     resources.get,
     resources.describe,
     resources.delete,
@@ -105,16 +109,23 @@ for command in (
     top.top,
     logs.logs,
     bench.bench,
-    plan.capacity,
+    capacity.capacity,
     kubernetes.kubernetes,
-    signing_in.login,
-    signing_in.logout,
+    access.login,
+    access.logout,
     agents.mcp,
     watch.watch,
 ):
     app.command()(command)
+
+# Several subjects contribute to `tondo features`.
+_features = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
+discovery.register(_features)
 retrieval.register(features.app)
-app.add_typer(features.app, name="features")
+for group in (features.app, streams.app, erasure.app):
+    _features.add_typer(group)
+
+app.add_typer(_features, name="features")
 app.add_typer(lake.app, name="lake")
 app.add_typer(retrieval.sets, name="sets")
 app.add_typer(models.app, name="models")

@@ -7,8 +7,8 @@ from pathlib import Path
 from tests.control_bench import FAMILY, ControlBench
 from tondo.app.alerts.service.alerting import Alerting
 from tondo.app.alerts.service.book import AlertBook, Noted
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.features.durations import DAY
 
 

@@ -8,8 +8,8 @@ from dataclasses import replace
 import orjson
 import pyarrow as pa
 
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make, of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.erasure.service.proof import write_proof
 from tondo.app.installation.compose import Platform

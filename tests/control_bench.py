@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import Candidate, Verdict
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Catalog, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.loop.world import MemoryOwn, MemoryWorld
 from tondo.app.installation.compose import Platform

@@ -12,8 +12,8 @@ import pyarrow.parquet as pq
 
 from tests.erasure_world import HOUR, KEY, NOON, taps, write_csv
 from tests.logged import bare, kept
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Resource, make, of_definition
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.cli import run
 from tondo.app.data.service import statistics
 from tondo.app.data.service.prediction_table import LakePredictions

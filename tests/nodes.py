@@ -29,10 +29,10 @@ from tests.installation import assert_eventually, wait_until
 from tests.pings import ping, ping_view, published
 from tests.ports import free_port
 from tondo.actors.control.loop import start_control
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.cluster.service.loop.on_ray import build_plane
-from tondo.app.cluster.service.loop.plane import stream_actor
+from tondo.app.installation.actor_names import stream_actor
 from tondo.app.installation.cluster import LOOPBACK_ONLY, NAMESPACE, write_cluster
 from tondo.app.installation.cluster import Cluster as Record
 from tondo.app.installation.compose import Platform

@@ -9,8 +9,8 @@ from typing import Any
 from tests.control_bench import FAMILY, ControlBench
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.automation.service.rules import make_rules
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.runs.service.request import RunRequest
 from tondo.training.gallery import aliases_of
 

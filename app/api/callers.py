@@ -6,8 +6,8 @@ from collections.abc import Collection, Mapping
 
 from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
 from tondo.app.access.single_sign_on import SingleSignOn, report_unlisted_groups
+from tondo.app.catalog.served_models import projects_in
 from tondo.app.catalog.specs import ProjectSpec
-from tondo.app.deployments.policy.checks import projects_in
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.submitters import AUTOMATIONS, TOKEN_PREFIX, Delegate, verify_token
 from tondo.serving.errors import Unauthorized

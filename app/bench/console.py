@@ -27,8 +27,8 @@ from tondo.app.bench.deployed import deployed_target
 from tondo.app.bench.load import OpenLoop, build_client, open_loop
 from tondo.app.bench.processes import HOST
 from tondo.app.bench.report import Json, checked_size, report
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Resource, make, of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, hours, mean

@@ -20,9 +20,10 @@ import numpy as np
 from tondo.app.bench.deployed import switching
 from tondo.app.bench.processes import finished
 from tondo.app.bench.report import Json, checked_size, measured, report
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import Verdict
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Catalog, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.loop.world import MemoryWorld
 from tondo.app.control.service import ControlService

@@ -17,8 +17,8 @@ from tondo.app.bench.models import SHARE, ManyModels
 from tondo.app.bench.report import Json, checked_size, measured, report
 from tondo.app.bench.synthetic_features import flights_plan, request_rows
 from tondo.app.bench.synthetic_payments import SEED, SOURCE, Payments
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.event_intake import EventIntake

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.served_models import projects_in, served_models
 from tondo.app.catalog.specs import DeploymentSpec
-from tondo.app.deployments.policy.checks import projects_in, served_models
 from tondo.app.errors import DefinitionError
 from tondo.features.durations import MILLISECOND
 from tondo.features.naming import did_you_mean

@@ -6,12 +6,11 @@ from collections.abc import Iterable
 
 from tondo.app.catalog.chains import is_part_of
 from tondo.app.catalog.definitions import members_of
-from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.experiment_status import tries
+from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.catalog.selecting import is_pattern
+from tondo.app.catalog.served_models import falls_back_on
 from tondo.app.catalog.specs import DRIFT
-from tondo.app.deployments.policy.checks import falls_back_on
-from tondo.app.experiments.policy.arms import tries
-from tondo.app.monitoring.policy.default_monitors import is_own
 from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source
 
 
@@ -29,7 +28,7 @@ def dependents_of(resource: Resource, others: Iterable[Resource]) -> list[str]:
 
 def needs_of(resource: Resource) -> set[str]:
     """The addresses of the resources that a resource is made of or reads."""
-    if is_own(resource):
+    if is_default_monitor(resource):
         return set()  # it goes with what it watches
     definition = resource.definition
     if isinstance(definition, Source):

@@ -7,7 +7,6 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from tondo.app.catalog.resources import Condition, Status
-from tondo.app.deployments.policy.dedicated_replicas import APART
 
 PENDING, VALIDATING, STAGING, STEADY = "Pending", "Validating", "Staging", "Steady"
 SHADOW, CANARY, PROMOTING = "Shadow", "Canary", "Promoting"
@@ -244,3 +243,6 @@ def progress_of(status: Status) -> Progress:
 
 def _candidate(data: Mapping[str, Any] | None) -> Candidate | None:
     return Candidate(data["version"], data["digest"]) if data else None
+
+
+APART = "its own replicas answer"

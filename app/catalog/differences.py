@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields
 from typing import Any
 
+from tondo.app.catalog.changes import UNCHANGED
 from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.feature_text import written
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import readable_spec
-from tondo.app.control.plan import UNCHANGED
 from tondo.features.aggregations import Aggregation
 from tondo.features.definitions import Definition, FeatureService, FeatureView, Source, ViewRole
 from tondo.features.durations import duration

@@ -329,3 +329,11 @@ def _not_written(kind: str, where: str) -> BadInput:
     if kind in KINDS:
         return BadInput(f"{where}: only the platform creates resources of kind {kind}", _WRITABLE)
     return unknown_kind(kind, f"{where}: ")
+
+
+DEFAULT_MONITOR_LABELS = {"made-by": "platform"}
+
+
+def is_default_monitor(resource: Resource) -> bool:
+    """Whether the platform has made it, so that it is in no project's files."""
+    return resource.kind == "Monitor" and DEFAULT_MONITOR_LABELS.items() <= resource.labels.items()

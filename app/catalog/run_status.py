@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Condition, Resource, Status, Stored, make
-from tondo.app.catalog.store import Catalog, Put
+from tondo.app.catalog.store import Catalog
 from tondo.features.errors import is_transient
 from tondo.training.gallery import ModelVersion
 

@@ -12,6 +12,7 @@ from typing import Any
 
 import orjson
 
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.documents import resource_data, resource_from, status_data, status_from
 from tondo.app.catalog.event_chain import CONTENT, Verified, append, digest, upgrade, verify
 from tondo.app.catalog.resources import Resource, Status, Stored, is_same_elsewhere
@@ -52,23 +53,6 @@ _PUT = f"""INSERT INTO resources ({_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)
     ON CONFLICT (kind, name) DO UPDATE SET generation = excluded.generation,
     version = excluded.version, created = excluded.created, updated = excluded.updated,
     resource = excluded.resource, status = excluded.status"""
-
-
-@dataclass(frozen=True, slots=True)
-class Put:
-    """Write a resource if its version is still ``expect``; 0 means that it does not exist yet."""
-
-    resource: Resource
-    expect: int
-
-
-@dataclass(frozen=True, slots=True)
-class Delete:
-    """Remove a resource if its version is still ``expect``."""
-
-    kind: str
-    name: str
-    expect: int
 
 
 @dataclass(frozen=True, slots=True)

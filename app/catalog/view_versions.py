@@ -12,10 +12,10 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from tondo.app.catalog.deployment_status import progress_of
+from tondo.app.catalog.experiment_status import course_of, has_stopped
 from tondo.app.catalog.resources import Resource, Stored
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
-from tondo.app.experiments.policy.arms import course_of, has_stopped
 from tondo.features.definitions import FeatureService, FeatureView, RequestView
 from tondo.features.library import Library
 from tondo.features.sources import Source

@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import getpass
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from tondo.app.access.roles import caller
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.jobs.submitters import current_submitter
 from tondo.training.gallery import (
     AliasMove,
     Gallery,
@@ -52,16 +49,6 @@ def control(platform: Platform, who: str) -> Iterator[Control]:
         raise Conflict(f"{platform.home.root}: {error.what}", error.hint) from None
     with catalog, platform.gallery_writer(who) as gallery:
         yield ControlService(catalog, gallery, platform.table_sizes)
-
-
-def whoami() -> str:
-    """Who makes a change, for the record: the API's caller, the job's submitter, or the user."""
-    if (identity := caller.get() or current_submitter()) is not None:
-        return identity.name
-    try:
-        return getpass.getuser()
-    except (KeyError, OSError):
-        return "unknown"
 
 
 class ActorControl:

@@ -10,6 +10,7 @@ from tondo.app.catalog.dependents import needs_of
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.source_changes import reinterpretations
 from tondo.app.control.warnings.topics import topic_warnings
+from tondo.app.installation.table_size import TableSize
 from tondo.features.definitions import Entity, FeatureView, Source
 from tondo.features.durations import duration
 from tondo.features.expecting import Expect
@@ -18,14 +19,6 @@ from tondo.features.library import Library
 from tondo.features.windows import hop_of
 
 _READING = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
-
-
-@dataclass(frozen=True, slots=True)
-class TableSize:
-    """The size of a lake table; ``bytes`` counts its files, 0 if there are none."""
-
-    rows: int
-    bytes: int = 0
 
 
 @dataclass(frozen=True)

@@ -7,14 +7,15 @@ from dataclasses import replace
 from pathlib import Path
 
 from tondo.app.access.roles import Identity
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.differences import difference_lines, differences
 from tondo.app.catalog.history import CHANGES, CREATE
 from tondo.app.catalog.resources import Resource, is_same_elsewhere
 from tondo.app.catalog.specs import DeploymentSpec
-from tondo.app.catalog.store import Catalog, Delete, Event, Put
-from tondo.app.control.consequences import TableSize
+from tondo.app.catalog.store import Catalog, Event
 from tondo.app.control.plan import Plan, plan
 from tondo.app.errors import Conflict, DefinitionError, NotFound
+from tondo.app.installation.table_size import TableSize
 from tondo.app.times import written
 from tondo.training.gallery import Gallery
 

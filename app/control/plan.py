@@ -8,14 +8,15 @@ from typing import Any
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.chains import check_chains
+from tondo.app.catalog.changes import CREATE, DELETE, MEANING, TEXT, UNCHANGED, Delete, Put
 from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.dependents import dependents_of, needs_of
+from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.namespaces import STREAM, TABLE, names_of
-from tondo.app.catalog.resources import Resource, Stored
-from tondo.app.catalog.store import Delete, Put
+from tondo.app.catalog.resources import Resource, Stored, is_default_monitor
 from tondo.app.catalog.visibility import Visibility, list_dependents
-from tondo.app.control.consequences import Consequences, TableSize
+from tondo.app.control.consequences import Consequences
 from tondo.app.control.warnings.features import feature_warnings
 from tondo.app.control.warnings.replaced_sources import retention_warnings, successor_warnings
 from tondo.app.control.warnings.units import UnitCheck
@@ -26,12 +27,9 @@ from tondo.app.deployments.policy.checks import (
     unstaged,
 )
 from tondo.app.errors import DefinitionError
-from tondo.app.experiments.policy.arms import has_stopped
-from tondo.app.monitoring.policy.default_monitors import is_own
+from tondo.app.installation.table_size import TableSize
 from tondo.app.quotas.policy.resources import check_limits, check_tiers, over
 from tondo.features.library import Library
-
-CREATE, MEANING, TEXT, UNCHANGED, DELETE = "create", "meaning", "text", "unchanged", "delete"
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +97,7 @@ def plan(
         for address, stored in before.items()
         if address not in new
         and stored.resource.kind != "Run"
-        and not is_own(stored.resource)
+        and not is_default_monitor(stored.resource)
         and stored.resource.project in whole_projects
     }
     replaced_or_gone = new.keys() | deleted.keys()

@@ -11,26 +11,27 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.dependents import dependents_of
 from tondo.app.catalog.deployment_status import progress_of, status_of
 from tondo.app.catalog.documents import document_of, resource_data, resource_from, status_from
-from tondo.app.catalog.resources import DEFINITIONS, Condition, Resource, Status
-from tondo.app.catalog.run_status import record
-from tondo.app.catalog.specs import DRIFT, DeploymentSpec
-from tondo.app.catalog.store import Catalog, Delete, Put
-from tondo.app.catalog.view_versions import readers_in
-from tondo.app.control.consequences import TableSize
-from tondo.app.control.others_changes import plan_in, refuse_overtaken
-from tondo.app.control.plan import Plan
-from tondo.app.deployments.policy.state_machine import ORDERS
-from tondo.app.errors import BadInput, Conflict
-from tondo.app.experiments.policy.arms import (
+from tondo.app.catalog.experiment_status import (
     RUNNING,
     course_of,
     has_stopped,
     status_of_course,
     stopped,
 )
+from tondo.app.catalog.resources import DEFINITIONS, Condition, Resource, Status
+from tondo.app.catalog.run_status import record
+from tondo.app.catalog.specs import DRIFT, DeploymentSpec
+from tondo.app.catalog.store import Catalog
+from tondo.app.catalog.view_versions import readers_in
+from tondo.app.control.others_changes import plan_in, refuse_overtaken
+from tondo.app.control.plan import Plan
+from tondo.app.deployments.policy.state_machine import ORDERS
+from tondo.app.errors import BadInput, Conflict
+from tondo.app.installation.table_size import TableSize
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, WATCHING
 from tondo.app.quotas.policy.resources import check_tiers
 from tondo.features.naming import did_you_mean

@@ -6,11 +6,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
 from tondo.app.data.service.large_work import ingest_files
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import PROJECT, SOURCES, Stage
+from tondo.app.installation.current_user import whoami
 from tondo.app.projects.service.loading.paths import load_path
 from tondo.examples.flights.prepare import write_sources
 from tondo.features.durations import SECOND

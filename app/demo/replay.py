@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import timedelta
 
-from tondo.app.cluster.service.loop.plane import stream_actor
 from tondo.app.demo.report import Result
 from tondo.app.demo.stage import (
     FAMILY,
@@ -27,6 +26,7 @@ from tondo.app.demo.stage import (
 )
 from tondo.app.demo.traffic import Answer, Body, Predict, Tally, open_model, tally
 from tondo.app.errors import BadInput, Unavailable
+from tondo.app.installation.actor_names import stream_actor
 from tondo.app.installation.cluster import NAMESPACE, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written

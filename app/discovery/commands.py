@@ -12,12 +12,7 @@ from tondo.app.client.results import Result
 from tondo.app.client.session import here, library, platform
 from tondo.app.data.commands.statistics import statistics_text
 from tondo.app.terminal.output import Output, OutputOption, as_yaml, note, show_list, show_one
-from tondo.app.terminal.shared_options import takes
-
-ProjectOption = Annotated[
-    Path | None,
-    typer.Option("--project", help="Use the definitions in this directory, not the applied ones."),
-]
+from tondo.app.terminal.shared_options import ProjectOption, takes
 
 
 def _text(name: str, help: str) -> Any:

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 
 from tondo.app.access.keys import KeyFile
 from tondo.app.access.roles import Identity
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.definitions import library_of, views_in
 from tondo.app.catalog.names import MODEL, VIEW, Names, kinds_of, lent_views
 from tondo.app.catalog.resources import DEFINITIONS
-from tondo.app.catalog.store import Catalog, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import Defined, readers_in
-from tondo.app.control.consequences import TableSize
 from tondo.app.installation.cluster import Cluster, running_cluster
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
@@ -34,6 +34,7 @@ from tondo.app.installation.settings import (
     load_settings,
     recorded_settings,
 )
+from tondo.app.installation.table_size import TableSize
 from tondo.features.clock import Clock, SystemClock
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import Conflict, DamagedData, Unavailable
@@ -178,7 +179,7 @@ class Platform:
         settings, below = self.settings.online, store
         if settings.cache_actors:
             from tondo.actors.online.feature_cache import CachePool
-            from tondo.app.cluster.service.loop.plane import cache_actors
+            from tondo.app.installation.actor_names import cache_actors
 
             names, deadline_s = cache_actors(settings.cache_actors), 2 * settings.deadline_s
             below = CachePool(names, store, self.clock, deadline_s=deadline_s)

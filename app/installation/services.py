@@ -49,3 +49,15 @@ def set_started(home: Home, service: Service, is_started: bool) -> None:
     if after != before:
         record = {"version": _VERSION, "started": sorted(each.name for each in after)}
         write_private(home.services, json.dumps(record))
+
+
+def running_services() -> list[Service]:
+    """The services that have a running replica. This process must be connected to the cluster."""
+    from ray import serve
+
+    running = {
+        name
+        for name, application in serve.status().applications.items()
+        if any(each.replica_states.get("RUNNING") for each in application.deployments.values())
+    }
+    return [service for service in SERVICES if service.application in running]

@@ -14,7 +14,7 @@ from tondo.app.catalog.namespaces import candidates, prefix_for, prefix_of, with
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
-from tondo.app.quotas.service.data_usage import TABLE_PROJECT
+from tondo.features.offline.lake import MARK
 from tondo.features.sources import DEAD_LETTERS
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 
@@ -150,3 +150,7 @@ class _Owners:
     @cached_property
     def _tables(self) -> set[str]:
         return set(self._platform.tables())
+
+
+TABLE_PROJECT = f"{MARK}project"
+"""The summary key for the project that a table of batch predictions counts towards."""

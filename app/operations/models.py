@@ -10,6 +10,7 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.catalog.model_versions import check_family, find_version
 from tondo.app.installation.compose import Platform
 from tondo.app.models.service import versions as models
 from tondo.app.models.service.batch_predictions import predict_rows as predict_in_batches
@@ -167,7 +168,7 @@ def health(platform: Platform, who: Identity, family: str = "") -> list[Data]:
 def show(platform: Platform, reference: str) -> Data:
     """Everything about one version, named ``FAMILY[:VERSION|@ALIAS]``."""
     with platform.gallery() as gallery:
-        version = models.find_version(gallery, reference)
+        version = find_version(gallery, reference)
         return models.describe(platform, gallery, version)
 
 
@@ -175,14 +176,14 @@ def show(platform: Platform, reference: str) -> Data:
 def lineage(platform: Platform, reference: str) -> Data:
     """What a version was made from, and which versions were made from it."""
     with platform.gallery() as gallery:
-        return lineage_of(gallery, models.find_version(gallery, reference))
+        return lineage_of(gallery, find_version(gallery, reference))
 
 
 @operation("GET", "/models/{reference}/comparison/{other}", Role.VIEWER)
 def compare(platform: Platform, reference: str, other: str) -> list[Data]:
     """The metrics of two versions side by side."""
     with platform.gallery() as gallery:
-        first, second = (models.find_version(gallery, each) for each in (reference, other))
+        first, second = (find_version(gallery, each) for each in (reference, other))
     return models.compare(first, second)
 
 
@@ -207,7 +208,7 @@ def aliases(
 ) -> list[Data]:
     """How the aliases of a family moved between versions."""
     with platform.gallery() as gallery:
-        models.check_family(gallery, family)
+        check_family(gallery, family)
         moves = gallery.history(family)
     return models.aliases_then(moves, read_moment(at)) if at else models.moves(moves)
 
@@ -313,4 +314,4 @@ def import_model(
 
 def _version(platform: Platform, reference: str) -> ModelVersion:
     with platform.gallery() as gallery:
-        return models.find_version(gallery, reference)
+        return find_version(gallery, reference)

@@ -19,10 +19,9 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import is_pattern
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.data.service.prediction_table import family_table
 from tondo.app.operations.subjects import home_of
 from tondo.features.sources import DEAD_LETTERS, Source
-from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 
 Need = tuple[Role, str]
 """A role, and the project in which a change needs it."""

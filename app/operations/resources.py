@@ -12,6 +12,7 @@ from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.dependents import dependents_of
 from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.history import history_of
 from tondo.app.catalog.kinds import KINDS, kind_of
 from tondo.app.catalog.names import with_own_names
@@ -19,11 +20,11 @@ from tondo.app.catalog.namespaces import GLOBAL_KINDS
 from tondo.app.catalog.reads import addresses_read, is_within
 from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored, read_document
 from tondo.app.catalog.visibility import Visibility, list_dependents
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.control.warnings.replaced_sources import retention_warnings
 from tondo.app.errors import BadInput, Conflict
-from tondo.app.experiments.policy.arms import has_stopped
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, refuse_without, visible, without_names
 from tondo.app.operations.project_quotas import limited_projects

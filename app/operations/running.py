@@ -9,19 +9,19 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.alerts.policy.outages import PARTS
 from tondo.app.alerts.service.alerting import list_alerts, silence_alerts
 from tondo.app.alerts.service.delivery import send_test
 from tondo.app.alerts.service.owners import former_projects
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.platform_parts import PARTS
+from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
 from tondo.app.data.service.online import old_data_in
-from tondo.app.deployments.policy.checks import deployment_of
+from tondo.app.deployments.service.examples import example_of, predict_command
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
-from tondo.app.diagnostics.service.next_step import example_of, predict_command
 from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.errors import usage
 from tondo.app.experiments.service.deciding import adapt, decide

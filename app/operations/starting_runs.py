@@ -7,8 +7,8 @@ import re
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.run_lookup import requested_family
 from tondo.app.operations.subjects import family_home
-from tondo.app.runs.service.request import kept_request
 
 _RUN_ID = re.compile(r"\w[\w.-]*")
 
@@ -24,9 +24,6 @@ def check_on_record(platform: Platform, who: Identity, run: str) -> None:
     with platform.catalog() as catalog:
         if catalog.find("Run", run) is not None:
             return
-    try:
-        family = kept_request(platform.home.training / run).family
-    except (OSError, ValueError, KeyError, TypeError):  # there is none, or it is unreadable
-        return
-    if who.may(Role.VIEWER, family_home(platform, family)):
+    family = requested_family(platform.home.training / run)
+    if family is not None and who.may(Role.VIEWER, family_home(platform, family)):
         raise NotFound(f'Run "{run}" not found', "If it was just started, try again in a moment.")

@@ -10,7 +10,7 @@ from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.resources import Resource
 from tondo.app.installation.audit_log.record import MLFLOW
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.runs import find_run
+from tondo.app.installation.run_lookup import stored_run
 from tondo.training.gallery import read_reference
 
 Subject = Callable[[Platform, Mapping[str, str]], str]
@@ -131,7 +131,7 @@ SUBJECTS: Mapping[str, Subject] = {
     "name": lambda platform, path: _resource(platform, kind_of(path["kind"]), path["name"]),
     "other": _family("other"),
     "reference": _family("reference"),
-    "run": lambda platform, path: _home(platform, find_run(platform, path["run"]).resource),
+    "run": lambda platform, path: _home(platform, stored_run(platform, path["run"]).resource),
     "schedule": _of("Schedule", "schedule"),
     "service": _of("FeatureService", "service"),
     "source": _of("Source", "source"),

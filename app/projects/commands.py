@@ -1,29 +1,24 @@
-"""``tondo plan, diff, apply, undo, get, describe, delete, wait, why``."""
+"""``tondo plan, diff, apply, undo``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.catalog.kinds import KINDS, kind_of
+from tondo.app.catalog.kinds import kind_of
 from tondo.app.client.next_hint import show_next
 from tondo.app.client.session import here, platform
 from tondo.app.errors import TondoError, Usage, usage
 from tondo.app.terminal.output import (
-    Columns,
     Output,
     OutputOption,
-    as_yaml,
-    brief,
     confirm,
     note,
     say,
-    show_list,
     show_one,
 )
 
@@ -43,7 +38,6 @@ _MEANS = {
 Paths = Annotated[
     list[Path], typer.Argument(help="Project directories, or their Python or YAML files.")
 ]
-Kind = Annotated[str, typer.Argument(help=f"One of {', '.join(KINDS)}.")]
 Address = Annotated[
     list[str], typer.Argument(metavar="KIND/NAME", help="The resource; KIND NAME also works.")
 ]
@@ -111,7 +105,7 @@ def undo(
 
     The spec becomes a new generation, after the same checks as with apply.
     """
-    kind, name = _address(address)
+    kind, name = parse_address(address)
     planned = here().undo(kind, name, to, dry_run=True)
     generation = planned["generation"]
     if not planned["fields"]:
@@ -125,90 +119,6 @@ def undo(
     done = here().undo(kind, name, generation, reason)
     show_one(done, output, lambda: f"{kind}/{name} is as in generation {generation} again")
     note("Change the project's files too: the next tondo apply brings back what they say.")
-
-
-def get(
-    kind: Kind,
-    name: Annotated[str | None, typer.Argument(help="Show only this resource.")] = None,
-    output: OutputOption = Output.table,
-) -> None:
-    """List the resources of a kind, or get one."""
-    with usage():
-        exact = kind_of(kind)
-    documents = (
-        here().resources(exact) if name is None else [_document(here().resource(exact, name))]
-    )
-    if name is not None and output is not Output.table:
-        show_one(documents[0], output, str)
-        return
-    columns = {
-        "NAME": lambda d: d["metadata"]["name"],
-        "PROJECT": lambda d: d["metadata"]["project"],
-        "OWNER": lambda d: d["metadata"]["owner"],
-        "GENERATION": lambda d: d["metadata"]["generation"],
-        "FINGERPRINT": lambda d: d["metadata"]["fingerprint"],
-        "PHASE": lambda d: d["status"]["phase"] or "-",
-        **_ALSO.get(exact, {}),
-    }
-    show_list(documents, columns, output, none=f"There is no {exact}. Apply one: tondo apply PATH")
-
-
-_ALSO: Mapping[str, Columns] = {
-    "Schedule": {
-        "NEXT": lambda d: brief(d["status"].get("next")),
-        "LAST RUN": lambda d: d["status"].get("lastResult"),
-    }
-}
-
-
-def describe(address: Address, output: OutputOption = Output.table) -> None:
-    """Show a resource with its status and history."""
-    kind, name = _address(address)
-    resource = here().resource(kind, name)
-    show_one(resource, output, lambda: _described(resource))
-
-
-def delete(
-    address: Address,
-    yes: YesOption = False,
-) -> None:
-    """Remove a resource from the catalog."""
-    kind, name = _address(address)
-    here().resource(kind, name)
-    if not yes:
-        confirm(f"Delete {kind}/{name}?")
-    here().delete(kind, name)
-    say(f"{kind}/{name} is deleted")
-
-
-def wait(
-    address: Address,
-    condition: Annotated[
-        str,
-        typer.Option("--for", metavar="CONDITION", help="A phase or condition: Ready, Deleted, …"),
-    ],
-    timeout: Annotated[float, typer.Option(min=0, help="How many seconds to wait.")] = 60.0,
-) -> None:
-    """Wait until a resource reaches a phase or condition."""
-    from tondo.app.resources.service.waiting import DELETED, wait_for, wait_until_deleted
-
-    kind, name = _address(address)
-    look = partial(here().resource, kind, name)
-    if condition.lower() == DELETED:
-        rows = here().status if kind == "Deployment" else list
-        wait_until_deleted(look, rows, timeout)
-    else:
-        wait_for(look, condition, timeout)
-    say(f"{kind}/{name} is {condition}")
-
-
-def why(address: Address, output: OutputOption = Output.table) -> None:
-    """Explain the state of a resource."""
-    kind, name = _address(address)
-    resource = here().resource(kind, name)
-    latest = resource["events"][-10:]
-    data = {"kind": kind, "name": name, "status": resource["status"], "events": latest}
-    show_one(data, output, lambda: _why_text(data))
 
 
 def plan_text(planned: Mapping[str, Any]) -> str:
@@ -271,58 +181,10 @@ def _changing(paths: Sequence[Path]) -> Iterator[PlannedChange | RemoteChange]:
         yield planned
 
 
-def _document(resource: Mapping[str, Any]) -> dict[str, Any]:
-    """A resource without its history."""
-    return {part: value for part, value in resource.items() if part != "events"}
-
-
-def _described(resource: Mapping[str, Any]) -> str:
-    return f"{as_yaml(_document(resource))}\n{_history_text(resource['events'])}"
-
-
-def _address(parts: Sequence[str]) -> tuple[str, str]:
+def parse_address(parts: Sequence[str]) -> tuple[str, str]:
     text = "/".join(parts)
     kind, slash, name = text.partition("/")
     if not (slash and kind and name) or name.count("/") > 1:
         raise Usage(f"{text!r} is not KIND/NAME", "Write for example Deployment/arrival_delay.")
     with usage():
         return kind_of(kind), name
-
-
-def _why_text(data: Mapping[str, Any]) -> str:
-    status = data["status"]
-    lines = [f"{data['kind']}/{data['name']}: {status['phase'] or _without_status(data['kind'])}"]
-    for condition in status["conditions"]:
-        state = "true" if condition["status"] else "false"
-        lines.append(
-            f"  {condition['type']} is {state} since {brief(condition['lastTransitionTime'])}"
-        )
-        lines += [f"    {condition['message']}"] if condition["message"] else []
-        if condition["operatorMessage"]:
-            lines.append(f"    For the operator: {condition['operatorMessage']}")
-        lines += [f"    Hint: {condition['hint']}"] if condition["hint"] else []
-    return "\n".join([*lines, _history_text(data["events"])])
-
-
-def _without_status(kind: str) -> str:
-    if kind in ("Deployment", "Monitor", "Rule", "Schedule"):
-        return "no status yet, because only a running platform looks at it: tondo up"
-    return "applied"
-
-
-def _history_text(events: Sequence[Mapping[str, Any]]) -> str:
-    from tondo.app.catalog.differences import difference_lines
-
-    lines = ["history:"]
-    for event in events:
-        lines.append(f"  {brief(event['at'])}  {event['action']}  {_details(event)}")
-        lines += [f"      {line}" for line in difference_lines(event.get("fields", ()))]
-    return "\n".join(lines)
-
-
-def _details(event: Mapping[str, Any]) -> str:
-    if event["action"] == "phase":
-        return f"{event['from'] or 'nothing'} -> {event['to']}"
-    reason = f": {event['reason']}" if event.get("reason") else ""
-    what = event["order"] if event["action"] == "order" else f"generation {event['generation']}"
-    return f"{what} by {event['actor'] or 'unknown'}{reason}"

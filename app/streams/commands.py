@@ -12,6 +12,10 @@ from tondo.app.terminal.output import Output, OutputOption, counted, show_one
 SourceArgument = Annotated[str, typer.Argument(help="A source that follows a topic.")]
 
 
+app = typer.Typer()
+
+
+@app.command()
 def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
     """Turn a topic's dead letters into events, if they now fit.
 
@@ -25,6 +29,7 @@ def replay(source: SourceArgument, output: OutputOption = Output.table) -> None:
     show_one(result, output, lambda: "\n".join(lines))
 
 
+@app.command()
 def resume(
     source: SourceArgument,
     start: Annotated[

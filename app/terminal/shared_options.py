@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Mapping
+from pathlib import Path
 from typing import Annotated, Any
 
 import typer
@@ -55,3 +56,8 @@ reads_files = takes(
     },
 )
 """Adds the options for the format of files."""
+
+ProjectOption = Annotated[
+    Path | None,
+    typer.Option("--project", help="Use the definitions in this directory, not the applied ones."),
+]

@@ -14,10 +14,10 @@ import ray
 
 from tests.pings import heads, ping, ping_view, published, undisturbed
 from tondo.actors.online.event_writer import start_event_writer
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
-from tondo.app.cluster.service.loop.plane import stream_actor
 from tondo.app.data.service.online import get_online, materialize
+from tondo.app.installation.actor_names import stream_actor
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings

@@ -12,8 +12,8 @@ import pytest
 from tests.erasure_world import DEFINITIONS, KEY, fill, held, joined, values_of
 from tests.installation import assert_eventually
 from tests.servers.redis import RedisServer, redis_server
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 

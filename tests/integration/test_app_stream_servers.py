@@ -10,8 +10,8 @@ import pytest
 import redis
 
 from tests.servers.redis import redis_server
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.data.service.stream_ingest import ingest_stream
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform

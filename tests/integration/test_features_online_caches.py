@@ -22,11 +22,11 @@ from tests.unit.conftest import Exporter
 from tests.unit.test_app_online_jobs import LIBRARY, NOON, VIEW, nothing, plan
 from tondo.actors.online.feature_cache import CachePool, start_feature_cache
 from tondo.app.cluster.service.loop.on_ray import build_cache
-from tondo.app.cluster.service.loop.plane import cache_actors
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.data.service.online import materialize
 from tondo.app.diagnostics.service.doctor import examine
 from tondo.app.erasure.service.job import erase, subject_of
+from tondo.app.installation.actor_names import cache_actors
 from tondo.app.installation.compose import Platform
 from tondo.features.clock import SystemClock
 from tondo.features.durations import SECOND

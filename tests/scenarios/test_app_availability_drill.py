@@ -34,7 +34,7 @@ from tests.scenarios.support import (
 from tests.shop import DEPLOYMENT, FAMILY, PROJECT, Body, prepare_home, replace_in
 from tests.steady_client import RATE, Outcome, SteadyClient
 from tondo.app.alerts.policy.findings import PAUSES
-from tondo.app.alerts.policy.outages import FRONT_DOOR, PREDICTORS
+from tondo.app.catalog.platform_parts import FRONT_DOOR, PREDICTORS
 from tondo.app.errors import Unavailable
 from tondo.features.durations import SECOND
 

@@ -11,20 +11,22 @@ import pytest
 
 from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
-from tondo.app.alerts.policy.findings import Unknown, budget_alerts
-from tondo.app.alerts.policy.outages import CHECKS, Stopped
+from tondo.app.alerts.policy.findings import budget_alerts
+from tondo.app.alerts.policy.outages import Stopped
 from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.data_alerts import skew_alerts
 from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
 from tondo.app.automation.service.chores import Chores, Monitors
 from tondo.app.automation.service.view_schedules import ViewSchedules
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import Candidate, Verdict
+from tondo.app.catalog.platform_parts import CHECKS
 from tondo.app.catalog.resources import Condition, Status, make
 from tondo.app.catalog.run_status import record, run_status
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.deployments.service import validation
 from tondo.app.errors import DamagedData, Unavailable
+from tondo.app.failures import Unknown
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.monitoring.service import acting

@@ -12,13 +12,14 @@ import pytest
 
 from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
-from tondo.app.alerts.policy.findings import NOT_YET, Alert, Finding, Unknown
+from tondo.app.alerts.policy.findings import NOT_YET, Alert, Finding
 from tondo.app.alerts.policy.outages import Stopped
 from tondo.app.alerts.service import alerting
 from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Status, of_definition
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.errors import Unavailable
+from tondo.app.failures import Unknown
 from tondo.features import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.testing import ManualClock

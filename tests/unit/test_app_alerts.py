@@ -18,8 +18,8 @@ from tondo.app.alerts.service.alerting import Alerting, list_alerts
 from tondo.app.alerts.service.book import AlertBook, Silence
 from tondo.app.alerts.service.channels import SIGNATURE
 from tondo.app.alerts.service.receivers import problem_of, receivers_of
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.store import Put
 from tondo.app.errors import SettingsError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings

@@ -12,8 +12,8 @@ import pytest
 from tests.control_bench import FAMILY, ControlBench
 from tondo.app.alerts.policy.outages import Stopped
 from tondo.app.alerts.service import alerting, channels
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.store import Put
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.app.slo.service.ledger import LevelLedger

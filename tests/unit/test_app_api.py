@@ -20,10 +20,10 @@ from tondo.app.api import entrance, ray_jobs
 from tondo.app.api.application import GROUPS, build_app
 from tondo.app.api.entrance import LARGEST_BODY
 from tondo.app.audit.service.log import changes
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.resources import Resource, Stored, make, of_definition
 from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
-from tondo.app.catalog.store import Put
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import work
 from tondo.app.operations.declaring import Scope

@@ -10,9 +10,9 @@ import tondo as python_api
 from tests.conftest import Tondo
 from tondo.app.audit.service.log import changes
 from tondo.app.backup.service.restoring import backup_places
-from tondo.app.control.client import whoami
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.current_user import whoami
 
 
 @pytest.fixture

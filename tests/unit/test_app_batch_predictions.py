@@ -14,8 +14,8 @@ from tests.learnable_flights import START, flights_library
 from tests.made_packages import FAMILY, store
 from tests.unit.conftest import create_table, times
 from tondo.app.audit.service.log import changes
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make, of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.cluster.service.replica import Loader
 from tondo.app.data.service.online import materialize
 from tondo.app.errors import BadInput, Conflict

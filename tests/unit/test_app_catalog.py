@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.databases import change
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Condition, Resource, Status, make
-from tondo.app.catalog.store import Catalog, Delete, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.testing import ManualClock
 from tondo.training.gallery.database import Database

@@ -10,9 +10,9 @@ import pytest
 
 from tests.control_bench import ControlBench
 from tests.unit.test_app_policies import resources
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.dependents import dependents_of
 from tondo.app.catalog.resources import Resource, make
-from tondo.app.catalog.store import Put
 from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.serving.models.chain import Chain

@@ -18,10 +18,10 @@ from tondo.app.api.application import build_app
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import HOME
 from tondo.app.audit.service.log import changes
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import CANARY, INCONCLUSIVE, Candidate, Progress, status_of
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import FAILED, record, run_status
-from tondo.app.catalog.store import Put
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.service.acting import keep_result
 from tondo.app.monitoring.service.drift import DriftResult

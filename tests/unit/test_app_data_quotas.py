@@ -16,18 +16,14 @@ import orjson
 import pyarrow as pa
 import pytest
 
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import make, of_definition
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.data.service.ingest import put_in
 from tondo.app.errors import Conflict, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.app.quotas.service.data_usage import (
-    TABLE_PROJECT,
-    UsageMeter,
-    counted_snapshots,
-    usage_under,
-)
+from tondo.app.installation.table_owners import TABLE_PROJECT
+from tondo.app.quotas.service.data_usage import UsageMeter, counted_snapshots, usage_under
 from tondo.app.streams.service.event_intake import EventIntake
 from tondo.app.streams.service.processors import processors_here
 from tondo.features import Expect, Source, col

@@ -14,14 +14,14 @@ import pytest
 from starlette.testclient import TestClient
 
 from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.policy.outages import PREDICTORS
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.alerts.service.check_ledger import CheckLedger
 from tondo.app.api.application import build_app
 from tondo.app.api.console.rendering import HOME
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import Candidate, Progress, status_of
+from tondo.app.catalog.platform_parts import PREDICTORS
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.diagnostics.commands.top_page import plain
 from tondo.app.diagnostics.service.service_levels import service_levels
 from tondo.app.installation.compose import Platform, open_platform

@@ -15,13 +15,14 @@ from tests.unit.conftest import create_table, times
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Status, Stored, make
 from tondo.app.catalog.specs import MonitorSpec, RuleSpec
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
 from tondo.app.data.service.online import materialize
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.settings import load_settings
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
 from tondo.app.monitoring.service import served_rows

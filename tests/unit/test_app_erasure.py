@@ -40,8 +40,8 @@ from tests.erasure_world import (
 )
 from tondo.app.backup.service.copying import backups_in
 from tondo.app.backup.service.rewriting import erase_in_backups
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.cli import run
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.erasure.service.places import checkpoint_of

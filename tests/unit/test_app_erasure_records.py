@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 from tests.conftest import Tondo
 from tests.erasure_teams import apply, ingest, source, view
 from tests.erasure_world import KEY, NOON, held
-from tondo.app.alerts.policy.findings import Alert, failure_of
+from tondo.app.alerts.policy.findings import Alert
 from tondo.app.catalog.run_status import FAILED, run_status
+from tondo.app.failures import failure_of
 from tondo.app.installation.audit_log.record import recorded_changes
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.row_values import without_any_values, without_row_values

@@ -9,8 +9,9 @@ import pytest
 
 from tests.databases import change
 from tondo.app.catalog import event_chain
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.store import Catalog, Delete, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import DamagedData
 from tondo.features.testing import ManualClock
 from tondo.training.gallery.database import Connection, Database

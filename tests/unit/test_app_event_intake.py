@@ -10,8 +10,8 @@ from typing import Any
 import orjson
 import pytest
 
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings

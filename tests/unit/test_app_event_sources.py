@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.unit.test_app_event_intake import STILL, TAPS
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings

@@ -15,8 +15,8 @@ from tests.learnable_flights import START, flights_frame, flights_plan
 from tests.made_packages import put
 from tests.unit.conftest import DEPLOYMENT, create_table, times
 from tondo.app.catalog.deployment_status import Candidate
-from tondo.app.deployments.policy.checks import deployment_of
-from tondo.app.experiments.policy.arms import RUNNING, STOPPED, course_in, status_of_course
+from tondo.app.catalog.experiment_status import RUNNING, STOPPED, course_in, status_of_course
+from tondo.app.catalog.served_models import deployment_of
 from tondo.app.experiments.service.report import report
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings

@@ -17,8 +17,7 @@ from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.names import with_own_names
 from tondo.app.catalog.resources import Resource, Stored, make, of_definition
 from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
-from tondo.app.data.service.prediction_table import family_table
-from tondo.app.deployments.service.explaining import logged_row
+from tondo.app.data.service.served_log import logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.operations import resources
@@ -29,7 +28,7 @@ from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import source_table
 from tondo.serving.errors import Forbidden
-from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.buffer import family_table, table_name
 from tondo.training.gallery import ModelVersion
 
 ANN, BOB, CAROL = (Identity(f"key:{n}", {n: Role.OWNER}) for n in ("ann", "bob", "carol"))

@@ -22,17 +22,17 @@ from tests.released_home import unpacked
 from tondo.app import cli
 from tondo.app.api.application import build_app
 from tondo.app.api.callers import Callers
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import run_status
-from tondo.app.catalog.store import Put
 from tondo.app.client import session
-from tondo.app.control.client import whoami
 from tondo.app.control.service import ControlService
 from tondo.app.errors import BadInput, Conflict, TondoError, Usage
 from tondo.app.installation.audit_log.record import recorded_changes
 from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.ray_jobs import open_user_jobs
 from tondo.app.installation.jobs.submitters import Delegate, job_token, submitter_for, variables_for
 from tondo.app.installation.settings import SUBMITTER_VARIABLE, load_settings

@@ -6,8 +6,8 @@ import pytest
 
 import tondo as python_api
 from tests.conftest import Tondo
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.installation.compose import open_platform
 
 

@@ -12,8 +12,8 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.unit.conftest import create_table
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.data.service.lake import maintain, needed_snapshots, tables
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.times import written

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from tondo.app.audit.service import log
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.store import Put
 from tondo.app.installation.audit_log.record import put_on_record
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import SECOND

@@ -13,9 +13,9 @@ import pytest
 from tests.learnable_flights import START
 from tests.made_packages import store
 from tests.unit.conftest import create_table, times
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import CANARY, Candidate, Progress, status_of
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions, tables_of
 from tondo.app.deployments.service.rollouts import check_outcomes
 from tondo.app.errors import NotFound

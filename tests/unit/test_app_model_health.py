@@ -9,8 +9,8 @@ from typing import Any
 import orjson
 import pytest
 
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.store import Put
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
 from tondo.app.monitoring.service.model_health import model_health

@@ -9,8 +9,9 @@ from typing import Any
 import pytest
 
 from tondo.app.automation.service.chores import Chores, Monitors
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.store import Catalog, Delete, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import Unavailable
 from tondo.features.durations import DAY, HOUR
 from tondo.features.testing import ManualClock

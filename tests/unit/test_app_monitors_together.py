@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Catalog, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import open_platform
 
 

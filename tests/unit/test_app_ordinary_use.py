@@ -20,8 +20,8 @@ from tests.loopback import on_port
 from tondo.app.api import ray_jobs
 from tondo.app.api.application import build_app
 from tondo.app.audit.service.log import changes as audit_log
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs import ray_jobs as jobs
 from tondo.app.installation.jobs.submitters import Submitter, variables_for

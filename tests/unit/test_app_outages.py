@@ -11,7 +11,7 @@ import pytest
 
 from tests.loopback import answering
 from tests.ports import free_port
-from tondo.app.alerts.policy.findings import NOT_YET, Alert, Unknown
+from tondo.app.alerts.policy.findings import NOT_YET, Alert
 from tondo.app.alerts.policy.outages import (
     KINDS,
     Stopped,
@@ -22,8 +22,9 @@ from tondo.app.alerts.policy.outages import (
 from tondo.app.alerts.service import outages as module
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.alerts.service.outages import Outages
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
+from tondo.app.failures import Unknown
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import LEAST_FREE
 from tondo.app.installation.settings import load_settings

@@ -11,10 +11,10 @@ import pytest
 from tondo.app.catalog.dependents import needs_of
 from tondo.app.catalog.resources import Stored, make, of_definition
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.consequences import TableSize
 from tondo.app.control.plan import plan
 from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.errors import BadInput, Conflict, DefinitionError, NotFound
+from tondo.app.installation.table_size import TableSize
 from tondo.app.projects.service.loading.paths import Loaded, load_path
 from tondo.features import RequestView, ref
 from tondo.features.testing import ManualClock

@@ -10,8 +10,8 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.app.catalog.resources import Stored, of_definition
-from tondo.app.control.consequences import TableSize
 from tondo.app.control.plan import plan
+from tondo.app.installation.table_size import TableSize
 from tondo.features import Source, days
 
 DEFINITIONS = """

@@ -9,8 +9,8 @@ import pytest
 
 from tondo.app.catalog.dependents import dependents_of
 from tondo.app.catalog.resources import Resource, make, of_definition
+from tondo.app.catalog.served_models import policies_of
 from tondo.app.control.plan import plan
-from tondo.app.deployments.policy.checks import policies_of
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.features import Entity, FeatureService, FeatureView, RequestView, Source, col, count
 from tondo.serving.inputs.policy import ServingPolicy

@@ -12,9 +12,9 @@ from tests.conftest import Tondo
 from tests.control_bench import FAMILY, ControlBench
 from tests.two_projects import TwoProjects
 from tests.unit.conftest import Exporter
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.cluster.service.replica import make_replica
 from tondo.serving.models.desired import DesiredState, load_state
 from tondo.serving.web.access import FileKeys

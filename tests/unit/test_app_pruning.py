@@ -13,9 +13,9 @@ import pytest
 import tondo as python_api
 from tests.conftest import Tondo
 from tests.logged import bare, logged
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.run_status import RUNNING, record, run_status
-from tondo.app.catalog.store import Put
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.pruning import plan_pruning, prune

@@ -11,9 +11,10 @@ import pytest
 from tests.conftest import Tondo
 from tests.released_home import unpacked
 from tondo.app.access.roles import EVERYWHERE, Role
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Resource, Stored, make, of_definition
 from tondo.app.catalog.run_status import run_status
-from tondo.app.catalog.store import Catalog, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.control.plan import plan
 from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.installation.compose import Platform, open_platform

@@ -9,9 +9,9 @@ import pytest
 
 from tests.control_bench import FAMILY
 from tests.control_bench import ControlBench as Bench
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import Candidate, Progress, Verdict, progress_of, status_of
 from tondo.app.catalog.resources import Status, make
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.cluster.policy.reconcile import (
     Desired,
     Observed,
@@ -21,9 +21,9 @@ from tondo.app.cluster.policy.reconcile import (
     StopActor,
     reconcile,
 )
-from tondo.app.cluster.service.loop.plane import PREDICTIONS
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Unavailable
+from tondo.app.installation.actor_names import PREDICTIONS
 from tondo.app.monitoring.service.served_check import keep_check
 from tondo.training.gallery import ModelVersion
 

@@ -20,8 +20,8 @@ import tondo as python_api
 from tests.loopback import on_port
 from tests.unit.conftest import MODEL, PROJECT
 from tondo.app.api.application import build_app
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.client import connection
 from tondo.app.client import remote as remote_module
 from tondo.app.client.connection import Connection

@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 
 from tests.control_bench import FAMILY, ControlBench
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.production import in_production
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.run_status import record, run_status
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.control.plan import plan
 from tondo.app.control.service import ControlService
 from tondo.app.deployments.policy.rollout import errors_are_larger, is_higher, scores_moved

@@ -11,10 +11,10 @@ import pytest
 from tests.control_bench import FAMILY
 from tests.rule_bench import Ruled
 from tondo.app.alerts.service.alerting import list_alerts
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Status, make
 from tondo.app.catalog.run_status import run_status
-from tondo.app.catalog.store import Put
 from tondo.app.control.service import ControlService
 from tondo.app.errors import Unavailable
 from tondo.app.runs.service.request import RunRequest

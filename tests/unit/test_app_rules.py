@@ -16,10 +16,10 @@ from tests.rule_bench import Ruled
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.alerting import list_alerts
 from tondo.app.alerts.service.book import AlertBook
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.dependents import dependents_of
 from tondo.app.catalog.resources import Resource, make, read_yaml
 from tondo.app.catalog.run_status import run_status
-from tondo.app.catalog.store import Put
 from tondo.app.projects.service.references import unknown_references
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.durations import DAY, HOUR, MINUTE

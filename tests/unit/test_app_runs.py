@@ -14,10 +14,10 @@ from tests.released_home import unpacked
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.run_status import run_status
 from tondo.app.control.client import control
-from tondo.app.control.consequences import TableSize
 from tondo.app.errors import Cancelled
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import read_error
+from tondo.app.installation.table_size import TableSize
 from tondo.app.runs.service.model_files import model_file
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.run_folder import (

@@ -16,10 +16,11 @@ from tests.released_home import unpacked
 from tondo.app.automation.service.schedules import Schedules
 from tondo.app.automation.service.training_retries import TrainingRetries
 from tondo.app.automation.service.view_schedules import ViewSchedules
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.cron import latest_time, times_after, times_between
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import run_status
-from tondo.app.catalog.store import Catalog, Delete, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.outcomes import Outcome

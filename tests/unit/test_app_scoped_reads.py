@@ -21,9 +21,9 @@ from tondo.app.access.hints import ASK_OPERATOR, hint_for, role_needed
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.application import GROUPS
 from tondo.app.api.project_metrics import visible_lines
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.kinds import KINDS
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.diagnostics.service import logs
 from tondo.app.diagnostics.service.project_status import findings, visible_rows
@@ -31,11 +31,11 @@ from tondo.app.diagnostics.service.status import Row
 from tondo.app.installation.audit_log.record import put_on_record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
+from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.operations import data
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import SUBJECTS
-from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.features.durations import DAY, MINUTE, SECOND
 from tondo.features.errors import NotFound
 from tondo.genai_gateway.records.audit import AuditFile

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
-from tondo.app.catalog.store import Put
 from tondo.app.catalog.view_versions import Defined
 from tondo.app.data.service.online import get_online
 from tondo.app.data.service.online import materialize as bring_online

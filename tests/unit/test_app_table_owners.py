@@ -11,9 +11,9 @@ from tests.unit.test_app_hidden_projects import send, source
 from tondo.app.catalog.resources import make
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import open_platform
+from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.operations import resources
 from tondo.app.operations.declaring import here
-from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.features import Entity, FeatureService, FeatureView, count
 from tondo.features.offline.lake import TableSpec
 

@@ -13,11 +13,11 @@ import pytest
 import tondo as python_api
 from tests.released_home import unpacked
 from tondo.app.access.roles import Identity, caller
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import make
 from tondo.app.catalog.run_status import run_status
 from tondo.app.catalog.specs import QuotaSpec
-from tondo.app.catalog.store import Put
 from tondo.app.control.client import control
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform

@@ -12,9 +12,9 @@ import pytest
 from tests.control_bench import FAMILY, ControlBench
 from tests.learnable_flights import flights_library
 from tondo.app.automation.service.chores import Adaptations
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.deployment_status import Verdict
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.deployments.policy.checks import check_experiments
 from tondo.app.errors import Conflict, DefinitionError, Unavailable
 from tondo.app.experiments.policy.arms import free_place

@@ -17,8 +17,9 @@ from tests.unit.test_features_durations import (
     WEEK_US,
     view,
 )
+from tondo.app.catalog.changes import MEANING
 from tondo.app.catalog.resources import Resource, Stored, of_definition
-from tondo.app.control.plan import MEANING, plan
+from tondo.app.control.plan import plan
 from tondo.app.control.warnings.units import UnitCheck, bare_number_warnings
 from tondo.features.language.expressions import Lit
 

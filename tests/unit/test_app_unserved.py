@@ -11,9 +11,9 @@ from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
 from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.policy.findings import Alert
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import Candidate, Progress, Slot, Verdict
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Delete, Put
 from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.deployments.policy.state_machine import outage_of
 from tondo.app.diagnostics.service import service_levels

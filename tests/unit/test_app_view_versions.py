@@ -10,14 +10,15 @@ from typing import Any
 import pytest
 
 from tests.unit.test_app_online_jobs import nothing
+from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.deployment_status import Candidate, Progress, status_of
+from tondo.app.catalog.experiment_status import RUNNING, Course, status_of_course, stopped
 from tondo.app.catalog.resources import Status, make, of_definition
-from tondo.app.catalog.store import Catalog, Delete, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.catalog.view_versions import Defined, readers_in
 from tondo.app.data.service.online import bring_online
 from tondo.app.errors import BadInput, DefinitionError, NotFound
-from tondo.app.experiments.policy.arms import RUNNING, Course, status_of_course, stopped
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features import (

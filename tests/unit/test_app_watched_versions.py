@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 import tondo.features as f
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import make
-from tondo.app.catalog.store import Put
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change

@@ -17,8 +17,9 @@ import pytest
 import tondo as api
 from tests.conftest import Tondo
 from tondo.app.audit.service.log import NOW, START, changes_since, follow
+from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import Resource, Status
-from tondo.app.catalog.store import Catalog, Put
+from tondo.app.catalog.store import Catalog
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.training.gallery import ModelVersion, SqliteGallery

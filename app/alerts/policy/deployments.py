@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
-from tondo.app.alerts.policy.findings import Alert, Finding, Unknown
+from tondo.app.alerts.policy.findings import Alert, Finding
 from tondo.app.catalog.deployment_status import (
     ROLLED_BACK,
     ROLLING_BACK,
@@ -15,6 +15,7 @@ from tondo.app.catalog.deployment_status import (
 from tondo.app.catalog.resources import Stored
 from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.deployments.policy.state_machine import OUTAGES
+from tondo.app.failures import Unknown
 from tondo.features.durations import MINUTE
 
 TO_SERVE = 3 * MINUTE

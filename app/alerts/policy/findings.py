@@ -8,9 +8,9 @@ from typing import Literal, get_args
 
 from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.served_models import projects_in, served_models
 from tondo.app.catalog.version_facts import AlertKind
-from tondo.app.deployments.policy.checks import projects_in, served_models
-from tondo.app.errors import TondoError
+from tondo.app.failures import Unknown
 from tondo.app.row_values import without_row_values
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.features.durations import DAY, MINUTE
@@ -55,25 +55,7 @@ class Alert:
         object.__setattr__(self, "text", without_row_values(self.text))
 
 
-@dataclass(frozen=True, slots=True)
-class Unknown:
-    """A check has no result for a resource, or for any if that is empty.
-
-    Its alerts neither begin nor end. ``why`` says what went wrong, and is empty if the check only
-    waits, as during a grace period.
-    """
-
-    resource: str = ""
-    why: str = ""
-
-
 Finding = Alert | Unknown
-
-
-def failure_of(error: Exception, resource: str = "") -> Unknown:
-    """The finding of a check that raised an error."""
-    why = error.what if isinstance(error, TondoError) else f"{type(error).__name__}: {error}"
-    return Unknown(resource, without_row_values(why).partition("\n")[0] or type(error).__name__)
 
 
 def drift_alerts(monitors: Iterable[Stored]) -> Iterator[Finding]:

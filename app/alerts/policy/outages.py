@@ -6,27 +6,18 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import get_args
 
-from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, OutageKind, Unknown
-from tondo.app.catalog.resources import Resource
-
-ONLINE_STORE, PREDICTORS = "Platform/online-store", "Platform/predictors"
-CATALOG, FRONT_DOOR, DISK = "Platform/catalog", "Platform/front-door", "Platform/disk"
-MAINTENANCE, SNAPSHOTS = "Platform/maintenance", "Platform/snapshots"
-SERVICES = "Platform/services"
-"""What alerts call the parts that are no resources."""
-CHECKS = "Platform/checks"
-"""The resource name in alerts about the control loop's checks."""
-PARTS = (
+from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, OutageKind
+from tondo.app.catalog.platform_parts import (
+    CATALOG,
+    DISK,
+    FRONT_DOOR,
     ONLINE_STORE,
     PREDICTORS,
-    CATALOG,
-    FRONT_DOOR,
-    DISK,
     SERVICES,
-    CHECKS,
-    MAINTENANCE,
-    SNAPSHOTS,
 )
+from tondo.app.catalog.resources import Resource
+from tondo.app.failures import Unknown
+
 KINDS = get_args(OutageKind)
 _HINTS: Mapping[str, tuple[str, OutageKind, str]] = {
     "door": (FRONT_DOOR, "door", "No request is answered until it is back. Run: tondo status"),

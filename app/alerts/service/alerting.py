@@ -8,23 +8,13 @@ from functools import partial
 from typing import Any, cast
 
 from tondo.app.alerts.policy.deployments import rollout_alerts, unserved_alerts
-from tondo.app.alerts.policy.findings import (
-    PAUSES,
-    Alert,
-    Finding,
-    Unknown,
-    budget_alerts,
-    drift_alerts,
-    failure_of,
+from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, budget_alerts, drift_alerts
+from tondo.app.alerts.policy.outages import Stopped, part_findings, stream_findings, streams_in
+from tondo.app.alerts.service.automation_alerts import (
+    job_alerts,
+    materialization_alerts,
+    training_alerts,
 )
-from tondo.app.alerts.policy.outages import (
-    PARTS,
-    Stopped,
-    part_findings,
-    stream_findings,
-    streams_in,
-)
-from tondo.app.alerts.service.automation_alerts import materialization_alerts, training_alerts
 from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
 from tondo.app.alerts.service.book import AlertBook, Noted, Silence
 from tondo.app.alerts.service.check_ledger import CheckLedger
@@ -32,12 +22,14 @@ from tondo.app.alerts.service.data_alerts import skew_alerts, stale_alerts
 from tondo.app.alerts.service.delivery import Delivery, alert_data, delivery_states
 from tondo.app.alerts.service.expected_data import expectation_alerts
 from tondo.app.alerts.service.fallback_alerts import FallbackCheck
-from tondo.app.automation.service.background_jobs import job_alerts
 from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.platform_parts import PARTS
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
+from tondo.app.failures import Unknown, failure_of
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import written

@@ -1,14 +1,18 @@
-"""Finds trainings and materializations that a schedule or rule started, and that failed."""
+"""Alerts for failed trainings, materializations and jobs that the platform started."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding, Unknown
+from tondo.app.alerts.policy.findings import Alert, AutomationKind, Finding
 from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.run_status import FAILED, SUCCEEDED, UNCHANGED, message_of
 from tondo.app.catalog.store import Catalog
+from tondo.app.failures import Unknown
+from tondo.app.installation.home import Home
+from tondo.app.installation.jobs.kinds import JOB_KINDS
+from tondo.app.installation.jobs.records import read_records
 from tondo.app.monitoring.policy.retraining import ACTED
 from tondo.features.durations import MINUTE
 
@@ -110,3 +114,13 @@ def _refusal(schedule: Stored, kind: AutomationKind, now: int) -> Finding | None
         return Unknown(address)
     text = f"the scheduled {kind} cannot start: {refused.message}"
     return Alert(address, kind, text, f"Run: tondo why {address}")
+
+
+def job_alerts(home: Home) -> Iterator[Alert]:
+    """An alert for each job whose last attempt failed."""
+    for record in read_records(home):
+        if record.failure:
+            work = JOB_KINDS[record.kind]
+            text = f"{work.title} failed and will be retried: {record.failure}"
+            hint = f"Run: tondo {work.command.format(record.subject)}"
+            yield Alert(work.resource.format(record.subject), "job", text, hint)

@@ -8,7 +8,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
-from tondo.app.alerts.policy.findings import NOT_YET, Unknown, failure_of
+from tondo.app.alerts.policy.findings import NOT_YET
+from tondo.app.failures import Unknown, failure_of
 from tondo.app.retries import backoff
 from tondo.features.clock import Clock
 from tondo.features.durations import SECOND, duration

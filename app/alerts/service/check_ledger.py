@@ -8,8 +8,9 @@ from pathlib import Path
 
 import orjson
 
-from tondo.app.alerts.policy.findings import NOT_YET, Alert, Unknown
-from tondo.app.alerts.policy.outages import CHECKS
+from tondo.app.alerts.policy.findings import NOT_YET, Alert
+from tondo.app.catalog.platform_parts import CHECKS
+from tondo.app.failures import Unknown
 from tondo.app.installation.jobs.files import write_whole
 from tondo.features.durations import MINUTE
 

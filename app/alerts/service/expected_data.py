@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from tondo.app.alerts.policy.findings import Alert, Finding, failure_of
+from tondo.app.alerts.policy.findings import Alert, Finding
+from tondo.app.failures import failure_of
 from tondo.app.installation.compose import Platform
 from tondo.features.durations import DAY, duration
 from tondo.features.expecting import Expect

@@ -6,9 +6,10 @@ import logging
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
-from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, Unknown
+from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding
 from tondo.app.catalog.resources import Resource
-from tondo.app.deployments.policy.checks import served_models
+from tondo.app.catalog.served_models import served_models
+from tondo.app.failures import Unknown
 from tondo.app.installation.compose import Platform
 from tondo.serving.models.fallback_counts import FallbackUse
 

@@ -8,12 +8,13 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 from urllib.parse import urlsplit
 
-from tondo.app.alerts.policy.findings import NOT_YET, Unknown
+from tondo.app.alerts.policy.findings import NOT_YET
 from tondo.app.alerts.policy.outages import Stopped, streams_in
 from tondo.app.alerts.service.background_check import BackgroundCheck, Timing, refresh
 from tondo.app.alerts.service.service_health import ServiceCheck
-from tondo.app.cluster.service.loop.plane import stream_actors
 from tondo.app.data.service.published_tables import PublishedTables
+from tondo.app.failures import Unknown
+from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import LEAST_FREE
 from tondo.app.streams.service.workers import running_workers, worker_health

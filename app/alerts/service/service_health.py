@@ -4,25 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 
-from tondo.app.alerts.policy.findings import Unknown
+from tondo.app.failures import Unknown
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.services import SERVICES, Service, started_services
+from tondo.app.installation.services import Service, running_services, started_services
 from tondo.features.durations import MINUTE
 
 _GRACE = 2 * MINUTE
 """``tondo up`` starts the services last, and Serve needs a while to replace a replica."""
-
-
-def running_services() -> list[Service]:
-    """The services that have a running replica. This process must be connected to the cluster."""
-    from ray import serve
-
-    running = {
-        name
-        for name, application in serve.status().applications.items()
-        if any(each.replica_states.get("RUNNING") for each in application.deployments.values())
-    }
-    return [service for service in SERVICES if service.application in running]
 
 
 class ServiceCheck:

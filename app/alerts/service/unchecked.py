@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from tondo.app.alerts.policy.outages import CHECKS, FRONT_DOOR, ONLINE_STORE, PREDICTORS, SERVICES
 from tondo.app.alerts.service.check_ledger import read_checks
+from tondo.app.catalog.platform_parts import CHECKS, FRONT_DOOR, ONLINE_STORE, PREDICTORS, SERVICES
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.durations import MINUTE

@@ -24,6 +24,7 @@ from tondo.app.audit.service.log import latest
 from tondo.app.catalog.deployment_status import progress_of
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.history import history_of
+from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.deployments.policy.serving_health import with_unhealthy
@@ -31,7 +32,7 @@ from tondo.app.diagnostics.service.service_levels import ModelLevels, measured, 
 from tondo.app.errors import BadInput, NotFound, TondoError
 from tondo.app.experiments.service.page import report_page
 from tondo.app.installation.compose import Platform
-from tondo.app.models.service.versions import find_version, on_record
+from tondo.app.models.service.versions import on_record
 from tondo.app.operations import features as feature_operations
 from tondo.app.operations import models as model_routes
 from tondo.app.operations import running as operations

@@ -13,10 +13,11 @@ app = typer.Typer(help="MLflow's server, for scripts that use its client.", no_a
 @app.command()
 def start() -> None:
     """Start the server, now and with every `tondo up`. The platform must be running."""
-    from tondo.app.cluster.service.optional_services import start_service
+    from tondo.app.api.tracking.deployment import deploy_mlflow
+    from tondo.app.installation.service_switch import start_service
     from tondo.app.installation.services import MLFLOW
 
-    cluster = start_service(platform(), MLFLOW)
+    cluster = start_service(platform(), MLFLOW, deploy_mlflow)
     from tondo.app.api.tracking.entrance import PREFIX
 
     note("Scripts need this address, and a key of `tondo keys create NAME --role developer`:")
@@ -26,8 +27,9 @@ def start() -> None:
 @app.command()
 def stop() -> None:
     """Stop the server. Runs and models remain."""
-    from tondo.app.cluster.service.optional_services import stop_service
+    from tondo.app.api.tracking.deployment import undeploy_mlflow
+    from tondo.app.installation.service_switch import stop_service
     from tondo.app.installation.services import MLFLOW
 
-    stop_service(platform(), MLFLOW)
+    stop_service(platform(), MLFLOW, undeploy_mlflow)
     say("MLflow's server is stopped")

@@ -7,9 +7,10 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from tondo.app.catalog.run_status import CANCELLED, FAILED, SUCCEEDED, run_status
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.runs.service.runs import record_run
 from tondo.features.durations import MILLISECOND
 

@@ -1,23 +1,18 @@
-"""Follows the jobs that the control loop starts, retries those that fail, and alerts on them.
-
-Trainings, materializations, monitors and checks of served features have records of their own.
-"""
+"""Follows the jobs that the control loop starts, and retries those that fail."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
-from tondo.app.alerts.policy.findings import Alert
-from tondo.app.alerts.policy.outages import MAINTENANCE, SNAPSHOTS
 from tondo.app.catalog.deployment_status import IN_STAGE
+from tondo.app.catalog.experiment_status import RUNNING
 from tondo.app.catalog.specs import ExperimentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import Unavailable
-from tondo.app.experiments.policy.arms import RUNNING
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.home import Home
+from tondo.app.installation.jobs.kinds import JOB_KINDS
 from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.installation.jobs.ray_jobs import chores_started_before
 from tondo.app.installation.jobs.records import (
@@ -32,23 +27,6 @@ from tondo.features.durations import HOUR, MINUTE
 
 _RETRY, _LONGEST_PAUSE = MINUTE, 30 * MINUTE
 _STUCK_HOURS = 6
-
-
-class _Work(NamedTuple):
-    """What a kind of job runs, and what its alert is about; ``{}`` stands for its subject."""
-
-    command: str
-    resource: str
-    title: str
-    name: str = "{}"
-
-
-_WORK: Mapping[JobKind, _Work] = {
-    "experiment": _Work("experiment adapt {}", "Experiment/{}", "adapting the shares"),
-    "maintain": _Work("lake maintain", MAINTENANCE, "lake maintenance", "lake"),
-    "rollout": _Work("rollout check {}", "Deployment/{}", "comparing the rollout's outcomes"),
-    "snapshot": _Work("features snapshot", SNAPSHOTS, "the snapshot for store outages", "outages"),
-}
 
 
 class Jobs(Protocol):
@@ -72,7 +50,7 @@ class BackgroundJobs:
 
     def start(self, kind: JobKind, subject: str = "") -> bool:
         """Starts a job, unless one of its kind is running; returns whether it did."""
-        home, work = self.platform.home, _WORK[kind]
+        home, work = self.platform.home, JOB_KINDS[kind]
         known = (
             each for each in read_records(home) if (each.kind, each.subject) == (kind, subject)
         )
@@ -99,7 +77,7 @@ class BackgroundJobs:
 
     def _updated(self, record: JobRecord) -> JobRecord | None:
         """The record with the outcome of its job; None if that succeeded."""
-        name = _WORK[record.kind].name.format(record.subject)
+        name = JOB_KINDS[record.kind].name.format(record.subject)
         outcome = self.jobs.outcome(record.kind, name) if record.retry is None else None
         if outcome is None:
             return record
@@ -138,13 +116,3 @@ def check_for_stuck_jobs(platform: Platform) -> None:
             f"the job {stuck[0]} has been running for over {_STUCK_HOURS} hours, and holds up "
             f"others of its kind. If it hangs, run: ray job stop {stuck[0]}"
         )
-
-
-def job_alerts(home: Home) -> Iterator[Alert]:
-    """An alert for each job whose last attempt failed."""
-    for record in read_records(home):
-        if record.failure:
-            work = _WORK[record.kind]
-            text = f"{work.title} failed and will be retried: {record.failure}"
-            hint = f"Run: tondo {work.command.format(record.subject)}"
-            yield Alert(work.resource.format(record.subject), "job", text, hint)

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field, replace
 from operator import itemgetter
 
 from tondo.app.catalog.deployment_status import IN_STAGE, progress_of
+from tondo.app.catalog.experiment_status import RUNNING, course_of
 from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec, MonitorSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.deployments.policy.rollout import stage_at
-from tondo.app.experiments.policy.arms import RUNNING, course_of
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import open_jobs
 from tondo.app.retries import backoff

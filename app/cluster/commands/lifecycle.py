@@ -1,4 +1,4 @@
-"""``tondo up, restart, down, status, doctor, env``."""
+"""``tondo up, restart, down, env``."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import Annotated
 import typer
 
 from tondo.app.client.next_hint import show_next
-from tondo.app.client.session import here, platform, use_config
-from tondo.app.terminal.output import Output, OutputOption, fields, note, say, show_list
+from tondo.app.client.session import platform, use_config
+from tondo.app.terminal.output import note, say
 from tondo.app.terminal.progress import progress
 
 
@@ -75,23 +75,6 @@ def down() -> None:
     with progress("down") as advance:
         stopped = take_down(platform(), advance)
     say(stopped)
-
-
-def status(output: OutputOption = Output.table) -> None:
-    """Show what should run, what runs, and why they differ."""
-    rows = here().status()
-    columns = fields("process", "desired", "running", "why")
-    show_list(rows, columns, output, none="The platform is down. Start it: tondo up")
-    show_next()
-
-
-def doctor(output: OutputOption = Output.table) -> None:
-    """Check the installation and suggest fixes."""
-    rows = here().doctor()
-    columns = fields("check", "state", "found", "hint")
-    show_list(rows, columns, output, none="Nothing was checked.")
-    if any(row["state"] == "broken" for row in rows):
-        raise typer.Exit(1)
 
 
 def env(

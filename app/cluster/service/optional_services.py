@@ -1,55 +1,24 @@
-"""Starts and stops the optional services: the GenAI Gateway and the MLflow server."""
+"""Brings the optional services back with the platform: the GenAI Gateway and the MLflow server."""
 
 from __future__ import annotations
 
 import math
 
-from tondo.app.alerts.policy.findings import failure_of
-from tondo.app.alerts.service.service_health import running_services
-from tondo.app.errors import DamagedData, Unavailable
-from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record, on_record
+from tondo.app.api.tracking.deployment import deploy_mlflow
+from tondo.app.errors import DamagedData
+from tondo.app.failures import failure_of
 from tondo.app.installation.cluster import Cluster, connected
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.services import GATEWAY, Service, set_started, started_services
+from tondo.app.installation.services import (
+    GATEWAY,
+    Service,
+    running_services,
+    set_started,
+    started_services,
+)
 
 _RESUME_TIMEOUT_S = 300.0
 """``tondo up`` must return even if the cluster has no room for a service."""
-
-
-def start_service(platform: Platform, service: Service) -> Cluster:
-    """Starts or replaces a service, which then runs whenever the platform does.
-
-    Raises Unavailable if the platform is down, or if the service does not start.
-    """
-    with failure_on_record(platform, PLATFORM, service.name, "start"):
-        cluster = connected(platform.cluster())
-    with on_record(platform, PLATFORM, service.name, "start"):
-        _deploy(platform, cluster, service)
-        set_started(platform.home, service, True)
-    return cluster
-
-
-def stop_service(platform: Platform, service: Service) -> None:
-    """Stops a service until it is started again. Raises Unavailable if there is nothing to stop.
-
-    While the platform is down, this keeps the next ``tondo up`` from starting the service.
-    """
-    cluster = platform.cluster()
-    with failure_on_record(platform, PLATFORM, service.name, "stop"):
-        if cluster is not None or service not in started_services(platform.home):
-            connected(cluster)  # first: Ray reads its settings when it is imported
-    with on_record(platform, PLATFORM, service.name, "stop"):
-        set_started(platform.home, service, False)
-        if cluster is None:
-            return
-        if service is GATEWAY:
-            from tondo.app.llm.service.assembly import stop_gateway
-
-            stop_gateway(platform)
-        else:
-            from tondo.app.api.tracking.on_ray import undeploy
-
-            undeploy()
 
 
 def replace_running_services(platform: Platform, cluster: Cluster) -> None:
@@ -91,10 +60,5 @@ def _deploy(
         from tondo.app.llm.service.assembly import deploy_gateway
 
         deploy_gateway(platform, cluster, timeout_s)
-        return
-    from tondo.app.api.tracking.on_ray import deploy
-
-    try:
-        deploy(cluster.home, timeout_s)
-    except RuntimeError as error:
-        raise Unavailable(f"the MLflow server did not start: {error}", "Run: tondo logs") from error
+    else:
+        deploy_mlflow(cluster, timeout_s)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.audit.service.replica_refusals import send_refusals
-from tondo.app.cluster.service.loop.plane import EVENTS
+from tondo.app.installation.actor_names import EVENTS
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import Settings

@@ -20,7 +20,6 @@ from tondo.app.cluster.service.head import (
     await_head,
     client_environment,
     ensure_token,
-    haproxy_binary,
     is_starting,
     start_head,
 )
@@ -31,6 +30,7 @@ from tondo.app.installation.cluster import (
     NAMESPACE,
     Cluster,
     connect,
+    haproxy_binary,
     read_cluster,
     running_cluster,
     write_cluster,

@@ -3,41 +3,31 @@
 from __future__ import annotations
 
 import json
-import shlex
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
 from tondo.app.client.next_hint import show_next
-from tondo.app.client.session import here, library, pairs, platform
+from tondo.app.client.session import here, pairs
 from tondo.app.data.commands import preview
 from tondo.app.data.commands.statistics import stats
 from tondo.app.data.service.load_remarks import left_out_remarks
-from tondo.app.discovery import commands as discovery
-from tondo.app.discovery.commands import ProjectOption
-from tondo.app.errors import usage
-from tondo.app.streams import commands as topics
 from tondo.app.terminal.output import (
     Output,
     OutputOption,
     aligned,
     as_yaml,
-    confirm,
     counted,
     note,
     show_one,
 )
-from tondo.app.terminal.progress import progress
-from tondo.app.terminal.shared_options import reads_files
+from tondo.app.terminal.shared_options import ProjectOption, reads_files
 
-app = typer.Typer(help="Find, load, materialize and read features.", no_args_is_help=True)
+app = typer.Typer()
 
-discovery.register(app)
 preview.register(app)
 app.command()(stats)
-app.command()(topics.replay)
-app.command()(topics.resume)
 
 
 @app.command()
@@ -165,81 +155,6 @@ def check(
         raise typer.Exit(1)
 
 
-@app.command()
-def erase(
-    entity: Annotated[str, typer.Argument(help="The entity definition, such as carrier.")],
-    key: Annotated[
-        list[str], typer.Option(metavar="K=V", help="A key column; repeat for all of them.")
-    ],
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")] = False,
-    across_projects: Annotated[
-        bool, typer.Option("--across-projects", help="Also erase in other projects that use it.")
-    ] = False,
-    dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only list the affected projects and tables.")
-    ] = False,
-    include: Annotated[
-        list[str] | None,
-        typer.Option(metavar="PLACE", help="An undecided place whose keys are this entity's."),
-    ] = None,
-    exclude: Annotated[
-        list[str] | None,
-        typer.Option(metavar="PLACE", help="An undecided place whose keys are another entity's."),
-    ] = None,
-    project: ProjectOption = None,
-    output: OutputOption = Output.table,
-) -> None:
-    """Erase all data about one entity and write a proof.
-
-    Covers lake tables, event and prediction logs, the online store, training sets and caches.
-    Other entities with the same key are left alone. If the platform runs, predictions continue,
-    and all other work waits.
-    """
-    from tondo.app.erasure.service.audit import failures_recorded, record_attempt
-    from tondo.app.erasure.service.erasing import erase as erase_everywhere
-    from tondo.app.erasure.service.job import subject_of
-    from tondo.app.erasure.service.scope import scope_of
-    from tondo.app.installation.audit_log.entries import DRY_RUN
-
-    include, exclude = include or [], exclude or []
-    with failures_recorded(platform()):  # without the name, which may be a misplaced key
-        definitions = library(project)
-        with usage():
-            name = platform().called("Entity", entity)
-            subject = subject_of(definitions, name, pairs(key, "--key"))
-    with failures_recorded(platform(), name), usage():
-        scope = scope_of(platform(), definitions, subject, include, exclude)
-        planned = scope.data()
-    if dry_run:
-        record_attempt(platform(), name, DRY_RUN)
-        show_one(planned, output, lambda: _scope_text(planned))
-        return
-    options = {"--key": key, "--include": include, "--exclude": exclude}
-    options["--project"] = [] if project is None else [str(project)]
-    words = [word for flag, values in options.items() for value in values for word in (flag, value)]
-    command = ["tondo", "features", "erase", entity, *words, "--across-projects", *["--yes"] * yes]
-    scope.check(across_projects, f"Run: {shlex.join(command)}")
-    if any(scope.projects):
-        note(f"This affects {scope.named()}.")
-    if planned["materializeAgain"]:
-        note(_key_values_text(planned["materializeAgain"]))
-    if not yes:
-        confirm(f"Erase {name} {', '.join(key)} permanently?")
-    with progress(f"erase {name}") as advance:
-        done = erase_everywhere(
-            platform(),
-            definitions,
-            subject,
-            advance,
-            across_projects=across_projects,
-            include=include,
-            exclude=exclude,
-        )
-    show_one(done, output, lambda: _erase_text(done))
-    if not done["complete"]:
-        raise typer.Exit(1)
-
-
 def _values_text(data: dict[str, Any]) -> str:
     if "provenance" in data:
         return as_yaml(data)
@@ -267,58 +182,6 @@ def _ingest_text(done: dict[str, Any]) -> str:
     if skipped := done.get("skipped"):
         known += f"; skipped {counted(len(skipped), 'file')} with known content"
     return f"{counted(done['rows'], 'row')} into {done['table']}{instead}{rejected}{known}"
-
-
-def _scope_text(scope: dict[str, Any]) -> str:
-    lines = [f"{name}: {', '.join(scope[name]) or 'none'}" for name in ("projects", "tables")]
-    if scope["predictionLogs"]:
-        lines.append(f"prediction logs to search: {', '.join(scope['predictionLogs'])}")
-    if scope["trainingSets"]:
-        lines.append(f"training sets: {', '.join(scope['trainingSets'])}")
-    if scope["undecided"]:
-        lines.append(f"undecided (use --include or --exclude): {', '.join(scope['undecided'])}")
-    if scope["materializeAgain"]:
-        lines.append(_key_values_text(scope["materializeAgain"]))
-    if scope["acrossProjects"]:
-        lines.append("This erasure needs --across-projects.")
-    return "\n".join([*lines, "Nothing was erased."])
-
-
-def _key_values_text(views: list[str]) -> str:
-    return (
-        f"In {', '.join(views)}, other entities can have the key as a value. "
-        "They lose these online features until you materialize again."
-    )
-
-
-def _erase_text(done: dict[str, Any]) -> str:
-    proof = f"proof {done['erasure']} (tondo home, erasures/)"
-    if done["nothingToDo"]:
-        return f"nothing to do: no data about this entity was found; {proof}"
-    cells = [[p["kind"], p["name"], str(p["rows"]), p["how"]] for p in done["places"]]
-    searched = done["searched"]
-    search = (
-        f"searched {searched['files']:,} files, {searched['bytes']:,} bytes: "
-        f"found in {searched['found']}"
-        if searched["done"]
-        else f"not searched byte by byte: {searched['why']}"
-    )
-    lines = aligned([["PLACE", "NAME", "ROWS", "HOW"], *cells])
-    lines += [search, *(f"LEFT: {left}" for left in done["left"])]
-    for row in done.get("backups", ()):
-        rows = "" if row["rows"] is None else f"{row['rows']:,} rows erased"
-        lines.append(f"backup {row['backup']}: {', '.join(filter(None, (rows, row['left'])))}")
-    lines += [
-        f"related: entity {name} shares a key column with it; if it is the same, erase it too"
-        for name in done["related"]
-    ]
-    lines += [
-        f"other entities lack their online features until you run: tondo features materialize {v}"
-        for v in done.get("materializeAgain", ())
-    ]
-    lines += [f"remains: {remains}" for remains in done["remains"]]
-    lines += [f"outside: {outside}" for outside in done["outside"]]
-    return "\n".join([*lines, f"{done['rows']:,} rows, events and cells erased; {proof}"])
 
 
 def _materialize_text(done: dict[str, Any]) -> str:

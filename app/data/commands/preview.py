@@ -11,9 +11,8 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.discovery.commands import ProjectOption
 from tondo.app.terminal.output import Output, OutputOption, note, say, show_list, show_one
-from tondo.app.terminal.shared_options import reads_files
+from tondo.app.terminal.shared_options import ProjectOption, reads_files
 
 _LONGEST = 24
 

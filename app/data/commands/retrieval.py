@@ -9,7 +9,6 @@ from typing import Annotated, Any
 import typer
 
 from tondo.app.client.session import here, pairs
-from tondo.app.discovery.commands import ProjectOption
 from tondo.app.errors import Usage
 from tondo.app.terminal.output import (
     Output,
@@ -20,7 +19,7 @@ from tondo.app.terminal.output import (
     show_list,
     show_one,
 )
-from tondo.app.terminal.shared_options import reads_files, takes
+from tondo.app.terminal.shared_options import ProjectOption, reads_files, takes
 
 sets = typer.Typer(help="Create, inspect and rebuild training sets.", no_args_is_help=True)
 

@@ -15,10 +15,10 @@ import pyarrow as pa
 
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import Defined
-from tondo.app.cluster.service.loop.plane import EVENTS, PREDICTIONS, stream_actor, stream_actors
 from tondo.app.data.service.expired_rows import expired_view_remarks
 from tondo.app.data.service.old_data import old_data_remarks
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
+from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, stream_actor, stream_actors
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import processors_here, running_actor

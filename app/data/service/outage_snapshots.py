@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.served_models import policies_of
 from tondo.app.catalog.view_versions import Defined
 from tondo.app.data.service.online import alone
-from tondo.app.deployments.policy.checks import policies_of
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record

@@ -12,8 +12,6 @@ from tondo.app.errors import NotFound
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.serving.prediction_logs.buffer import family_table
 
-__all__ = ["LakePredictions", "family_table", "tables_of"]
-
 
 @dataclass(frozen=True, slots=True)
 class LakePredictions:

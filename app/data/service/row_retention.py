@@ -6,12 +6,11 @@ from collections import defaultdict
 from typing import NamedTuple
 
 from tondo.app.catalog.chains import homes_of_logs
-from tondo.app.data.service.prediction_table import family_table
-from tondo.app.deployments.policy.checks import projects_in
+from tondo.app.catalog.served_models import projects_in
 from tondo.app.installation.compose import Platform
 from tondo.features.library import Library
 from tondo.features.sources import DEAD_LETTERS, Source
-from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 
 class Limit(NamedTuple):

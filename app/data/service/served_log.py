@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 
 from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.errors import NotFound
+from tondo.app.runs.service.served_training import request_ids
 from tondo.features.dtypes import to_arrow
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
@@ -209,3 +210,23 @@ def _checked(rows: pa.Table, place: int) -> Any:
     computed = pc.not_equal(pc.list_element(rows.column("states"), place), "error")
     is_own = pc.is_in(pc.list_element(rows.column("substitutes"), place), _COMPUTED)
     return np.asarray(pc.and_(computed, is_own).to_numpy())
+
+
+FamilyFilter = Callable[[str], bool]
+"""Tells whether a caller can see a model family."""
+
+
+def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
+    """The one row of the prediction log, see ``explain``. Raises NotFound.
+
+    Clients choose request ids, so several projects can have the same one.
+    """
+    for rows in rows_of_request(lake, request, ANSWERED):
+        matches = rows.filter(pc.equal(request_ids(rows), request))
+        if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
+            return matches.slice(0, 1)
+    raise NotFound(
+        f"there is no request {request!r} in the prediction log",
+        "Use the request_id of an answer. It is in the log after some seconds, unless log_rate in "
+        "the settings leaves it out, the client supplied the features, or a constant answered.",
+    )

@@ -11,9 +11,9 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.app.cluster.service.loop.plane import EVENTS, stream_actors
 from tondo.app.data.service.online import answered
 from tondo.app.errors import BadInput
+from tondo.app.installation.actor_names import EVENTS, stream_actors
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota

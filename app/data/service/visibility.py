@@ -10,17 +10,16 @@ from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.chains import homes_of_logs
 from tondo.app.catalog.resources import DEFINITIONS, Resource
 from tondo.app.data.service.origins import MADE_BY, projects_that_made
-from tondo.app.data.service.prediction_table import family_table
 from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.operations.permissions import of_caller
 from tondo.app.operations.reach import Reach
 from tondo.app.operations.subjects import families_in
-from tondo.app.quotas.service.data_usage import TABLE_PROJECT
 from tondo.features.offline.training_set import TrainingSet, training_sets
 from tondo.features.sources import DEAD_LETTERS
-from tondo.serving.prediction_logs.buffer import table_name
+from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 
 def table_filter(platform: Platform, who: Identity) -> Callable[[str], bool]:

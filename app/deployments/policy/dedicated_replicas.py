@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
 
+from tondo.app.catalog.deployment_status import APART
 from tondo.features.durations import MINUTE, SECOND
 from tondo.serving.capacity.dedicated_replicas import LEAVING, NOTHING, Needs, Own
 
@@ -17,8 +18,6 @@ GRADUATES, RETURNS = 0.5, 0.1
 """Shares of its replicas' time above which a model gets dedicated ones, and below which not."""
 GRADUATES_AFTER, RETURNS_AFTER = 3 * MINUTE, 15 * MINUTE
 _LOOKS = 20 * SECOND
-
-APART = "its own replicas answer"
 
 
 class Stage(IntEnum):

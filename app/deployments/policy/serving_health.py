@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from tondo.app.alerts.policy.outages import FRONT_DOOR, ONLINE_STORE, PREDICTORS
 from tondo.app.catalog.deployment_status import STEADY, progress_of
+from tondo.app.catalog.platform_parts import FRONT_DOOR, ONLINE_STORE, PREDICTORS
 from tondo.app.catalog.resources import Status
 from tondo.app.slo.policy.service_levels import Counts
 from tondo.features.durations import MINUTE

@@ -2,27 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from tondo.app.data.service.served_log import ANSWERED, rows_of_request
-from tondo.app.errors import BadInput, DamagedData, NotFound
+from tondo.app.data.service.served_log import FamilyFilter, logged_row
+from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
-from tondo.app.runs.service.served_training import request_ids
 from tondo.app.times import written
 from tondo.features.naming import did_you_mean
-from tondo.features.offline.lake import Lake
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import PREDICTION, Answer
 from tondo.training.package.contributions import contributions, feature_names
 
 _TOLERANCE = 1e-4
-FamilyFilter = Callable[[str], bool]
-"""Tells whether a caller can see a model family."""
 
 
 def explain(
@@ -72,22 +66,6 @@ def explain(
             for k in order
         ],
     }
-
-
-def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None) -> pa.Table:
-    """The one row of the prediction log, see ``explain``. Raises NotFound.
-
-    Clients choose request ids, so several projects can have the same one.
-    """
-    for rows in rows_of_request(lake, request, ANSWERED):
-        matches = rows.filter(pc.equal(request_ids(rows), request))
-        if matches.num_rows and (is_visible is None or is_visible(matches["family"][0].as_py())):
-            return matches.slice(0, 1)
-    raise NotFound(
-        f"there is no request {request!r} in the prediction log",
-        "Use the request_id of an answer. It is in the log after some seconds, unless log_rate in "
-        "the settings leaves it out, the client supplied the features, or a constant answered.",
-    )
 
 
 def _check(request: str, row: pa.Table, answer: Answer, scores: Any) -> None:

@@ -6,11 +6,12 @@ from typing import Any
 
 from tondo.app.catalog.deployment_status import Progress, progress_of
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.deployments.policy.rollout import stages
 from tondo.app.deployments.service.rollout_outcomes import compare_outcomes, latest_comparison
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.times import written
 from tondo.features.durations import duration

@@ -19,9 +19,9 @@ from urllib.parse import urlsplit
 from tondo.app.access.identity_provider import keys_of
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.alerts.service.unchecked import unchecked
-from tondo.app.cluster.service.head import haproxy_binary
 from tondo.app.cluster.service.ports import free_port, holder, is_free, needed_ports
 from tondo.app.errors import TondoError
+from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import LEAST_FREE
 from tondo.app.installation.libraries import missing_clients

@@ -2,13 +2,7 @@
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Iterator, Mapping
-from typing import Any
-
-import orjson
-import pyarrow as pa
-import pyarrow.parquet as pq
+from collections.abc import Iterator
 
 from tondo.app.access.hints import can_follow
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
@@ -16,13 +10,11 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.online import not_online
-from tondo.app.data.service.retrieval import find_set
-from tondo.app.errors import NotFound
+from tondo.app.deployments.service.examples import example_of, predict_command
 from tondo.app.installation.compose import Platform
-from tondo.features.dtypes import DType, to_arrow
 from tondo.features.library import Library
 from tondo.features.plan import resolve
-from tondo.training.gallery import Gallery, ModelVersion, aliases_of
+from tondo.training.gallery import Gallery, aliases_of
 
 _OPERATOR = Identity("", {EVERYWHERE: Role.OPERATOR})
 
@@ -81,44 +73,3 @@ def _commands(
 def views_to_materialize(platform: Platform, library: Library, service: str) -> list[str]:
     """The views of a service that are not in the online store."""
     return not_online(platform, resolve(library, service))
-
-
-def predict_command(model: str, request: Mapping[str, Any]) -> str:
-    """The command that sends a request to a model."""
-    body = orjson.dumps(request).decode()
-    return f"tondo predict {shlex.quote(model)} --json {shlex.quote(body)}"
-
-
-def example_of(platform: Platform, version: ModelVersion, part: str) -> dict[str, Any]:
-    """A request with the keys and fields of the first training row, as JSON has them.
-
-    They are null if that cannot be read.
-    """
-    parts = {"entities": version.inputs["entities"], "request": version.inputs["request"]}
-    if part:
-        from tondo.training.package import load_package
-
-        digest = version.package(part)
-        plan = load_package(platform.artifacts().path(digest), digest).plan
-        parts = {"entities": plan.key_columns, "request": plan.request_columns}
-    types = {**parts["request"], **parts["entities"]}
-    try:
-        spine = find_set(platform, version.lineage.training_set).spine
-        first = next(pq.ParquetFile(spine).iter_batches(1))
-        row = {name: _value(first.column(name), dtype) for name, dtype in types.items()}
-    except (NotFound, OSError, StopIteration, LookupError):
-        row = {}
-    request = {
-        "entities": {name: row.get(name) for name in parts["entities"]},
-        "request": {n: row.get(n) for n in parts["request"] if n not in parts["entities"]},
-    }
-    plain: dict[str, Any] = orjson.loads(orjson.dumps(request, option=orjson.OPT_NON_STR_KEYS))
-    return plain
-
-
-def _value(column: pa.Array, dtype: DType) -> Any:
-    """The first value in the type that requests need, which a table may store as another."""
-    try:
-        return column.cast(to_arrow(dtype))[0].as_py(maps_as_pydicts="lossy")
-    except pa.ArrowException:
-        return None

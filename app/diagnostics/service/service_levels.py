@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.served_models import projects_in, served_models, services_of
 from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.catalog.store import Catalog
-from tondo.app.deployments.policy.checks import projects_in, served_models, services_of
 from tondo.app.deployments.policy.serving_health import (
     UNSERVED,
     Health,

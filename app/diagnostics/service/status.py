@@ -9,17 +9,16 @@ from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any, TypeVar
 
-from tondo.app.alerts.service.service_health import running_services
 from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.served_models import deployed_models, services_of
 from tondo.app.cluster.service.processes import memory_of, processes_of
-from tondo.app.deployments.policy.checks import deployed_models, services_of
 from tondo.app.deployments.policy.serving_health import why_unserved
 from tondo.app.diagnostics.service.next_step import views_to_materialize
 from tondo.app.errors import DamagedData
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect, read_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import without_home
-from tondo.app.installation.services import Service, started_services
+from tondo.app.installation.services import Service, running_services, started_services
 from tondo.features.library import Library
 from tondo.serving.arms.split import CURRENT
 from tondo.serving.capacity.dedicated_replicas import Own
@@ -132,7 +131,7 @@ def _look(platform: Platform, cluster: Cluster) -> Live | str:
 
 def _query(platform: Platform, cluster: Cluster) -> Live:
     from tondo.actors.control.loop import NAME
-    from tondo.app.cluster.service.loop.plane import STREAM
+    from tondo.app.installation.actor_names import STREAM
     from tondo.app.installation.jobs.ray_jobs import running_jobs
     from tondo.app.streams.service.workers import worker_health
     from tondo.serving.on_ray import app_name, own_replicas
@@ -252,7 +251,8 @@ def _services(platform: Platform, live: Live) -> Iterator[Row]:
 
 
 def _actors(platform: Platform, library: Library, live: Live) -> list[Row]:
-    from tondo.app.cluster.service.loop.plane import stream_actors, wanted_actors
+    from tondo.app.cluster.service.loop.plane import wanted_actors
+    from tondo.app.installation.actor_names import stream_actors
 
     streams = {name: f"streams/{s.stream}" for s in library.sources() for name in stream_actors(s)}
     rows, caches = [], platform.settings.online.cache_actors

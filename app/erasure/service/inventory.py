@@ -12,7 +12,7 @@ from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
 from tondo.app.data.service.origins import Origin, marked_origins
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.quotas.service.data_usage import TABLE_PROJECT
+from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.runs.service.request import family_of
 from tondo.features.definitions import (
     Definition,

@@ -12,7 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tondo.app.control.client import whoami
 from tondo.app.data.service.ingest import typed_value
 from tondo.app.erasure.service import places
 from tondo.app.erasure.service.audit import failures_recorded
@@ -30,6 +29,7 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM, on_record
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
 from tondo.features.subject import Subject

@@ -6,8 +6,9 @@ import zlib
 
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.alerts.service.book import AlertBook
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.erasure.service.scope import Scope
+from tondo.app.installation.current_user import whoami
 
 
 def notify_projects(scope: Scope, erasure: str) -> None:

@@ -11,7 +11,6 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-from tondo.app.data.service.prediction_table import family_table
 from tondo.app.data.service.served_log import plans_behind
 from tondo.app.erasure.service import feature_values
 from tondo.app.erasure.service.audit import record_attempt
@@ -30,7 +29,7 @@ from tondo.features.plan import ServicePlan
 from tondo.features.serial import from_data
 from tondo.features.sources import Source
 from tondo.features.subject import Subject
-from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
+from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 from tondo.training.caching.cache import family_of_output
 
 _NO_PROJECT = "(no project)"

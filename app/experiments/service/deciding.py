@@ -7,18 +7,19 @@ from typing import Any
 
 import numpy as np
 
+from tondo.app.catalog.experiment_status import course_in
+from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import ExperimentSpec
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
-from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.app.experiments.policy.arms import course_in
 from tondo.app.experiments.policy.statistics import Floats, mean_of
 from tondo.app.experiments.service.comparing import LEAST
 from tondo.app.experiments.service.report import measured, units_by_arm, why_broken
 from tondo.app.experiments.service.study import study_of
 from tondo.app.installation import entry_point
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.models.service.versions import move_alias
 from tondo.features.naming import did_you_mean

@@ -8,11 +8,12 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
+from tondo.app.catalog.experiment_status import Course, course_in
+from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import OF_LOG, ExperimentSpec, MetricSpec
 from tondo.app.data.service.prediction_table import tables_of
-from tondo.app.deployments.policy.checks import deployment_of
 from tondo.app.errors import BadInput, NotFound
-from tondo.app.experiments.policy.arms import Course, course_in, labels_of
+from tondo.app.experiments.policy.arms import labels_of
 from tondo.app.experiments.policy.statistics import Floats, Ints
 from tondo.app.experiments.service.exposures import Exposures, exposures, scored_by_both, unit_types
 from tondo.app.experiments.service.measures import formula_of

@@ -22,7 +22,6 @@ from uuid import uuid4
 
 import orjson
 
-from tondo.app.control.client import whoami
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.audit_log.entries import (
     ACCESS,
@@ -39,6 +38,7 @@ from tondo.app.installation.audit_log.entries import (
 )
 from tondo.app.installation.audit_log.refusal_limits import RefusalLimits, request_action
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.work import Desk
 from tondo.genai_gateway.records.chain import chained_line, last_line
 from tondo.serving.refusals import Refusal

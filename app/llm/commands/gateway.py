@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -51,10 +52,10 @@ def _write_config(home: LlmHome) -> bool:
 @app.command()
 def start() -> None:
     """Deploy the gateway, or apply a changed configuration. The platform must be running."""
-    from tondo.app.cluster.service.optional_services import start_service
     from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
+    from tondo.app.installation.service_switch import start_service
     from tondo.app.installation.services import GATEWAY
-    from tondo.app.llm.service.assembly import load_config
+    from tondo.app.llm.service.assembly import deploy_gateway, load_config
     from tondo.app.llm.service.trials import PolicyTrial
 
     home = _home()
@@ -64,17 +65,18 @@ def start() -> None:
     with failure_on_record(platform(), PLATFORM, GATEWAY.name, "start"):
         for policy in load_config(home.config).policies.values():
             PolicyTrial(policy)
-    cluster = start_service(platform(), GATEWAY)
+    cluster = start_service(platform(), GATEWAY, partial(deploy_gateway, platform()))
     say(f"the gateway is ready at {cluster.http}/llm/v1")
 
 
 @app.command()
 def stop() -> None:
     """Stop the gateway. Its ledger, keys, prompts and audit log remain."""
-    from tondo.app.cluster.service.optional_services import stop_service
+    from tondo.app.installation.service_switch import stop_service
     from tondo.app.installation.services import GATEWAY
+    from tondo.app.llm.service.assembly import stop_gateway
 
-    stop_service(platform(), GATEWAY)
+    stop_service(platform(), GATEWAY, partial(stop_gateway, platform()))
     say("the gateway is stopped")
 
 

@@ -20,8 +20,7 @@ from tondo.app.data.service.retrieval import typed_file
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.audit_log.record import failure_on_record, on_record
 from tondo.app.installation.compose import Platform
-from tondo.app.installation.table_owners import batch_table, predictions_table
-from tondo.app.quotas.service.data_usage import TABLE_PROJECT
+from tondo.app.installation.table_owners import TABLE_PROJECT, batch_table, predictions_table
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.empty_features import empty_feature_remarks

@@ -9,12 +9,13 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.access.signing import own_key, read_key
+from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.run_status import held_by, is_open
-from tondo.app.control.client import control, controlled_gallery, whoami
+from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.models.service.bundle import Bundle, is_bundle, open_bundle, write_bundle
-from tondo.app.models.service.versions import find_version
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.run import Advance
 from tondo.training.gallery import ModelVersion, check_whole, from_data, to_data

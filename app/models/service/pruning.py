@@ -13,9 +13,10 @@ from typing import Any
 
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import SPECS, DeploymentSpec
-from tondo.app.control.client import control, controlled_gallery, whoami
+from tondo.app.control.client import control, controlled_gallery
 from tondo.app.data.service.served_log import may_have_answered
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.runs.service.runs import current_state
 from tondo.app.times import written
 from tondo.features.durations import DAY

@@ -13,9 +13,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from tondo.app.control.client import control, controlled_gallery, whoami
+from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.projects.service.loading.paths import load_library, load_model
 from tondo.app.runs.service.compute_usage import metered, unrecorded_file
 from tondo.app.runs.service.model_files import model_file, sent_for

@@ -10,13 +10,15 @@ from typing import TYPE_CHECKING, Any
 
 import orjson
 
+from tondo.app.catalog.model_versions import find_version, main_metrics
 from tondo.app.catalog.production import held
 from tondo.app.catalog.run_status import is_open
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.runs.service.costs import prediction_costs
 from tondo.app.runs.service.run_search import read_condition
 from tondo.app.times import read_moment, written
@@ -38,24 +40,6 @@ def versions(platform: Platform, family: str | None = None) -> list[Data]:
     with platform.gallery() as gallery:
         families = gallery.families() if family is None else (family,)
         return [row for each in families for row in rows(gallery, gallery.list(each))]
-
-
-def find_version(gallery: Gallery, text: str) -> ModelVersion:
-    """The version that ``FAMILY[:VERSION|@ALIAS]`` names; by default the champion or the newest.
-
-    Raises BadInput for another form, NotFound for an unknown version.
-    """
-    family, reference = registry.read_reference(text)
-    if reference is None:
-        check_family(gallery, family)
-        aliases = registry.aliases_of(gallery.history(family))
-        reference = aliases.get(CHAMPION) or gallery.list(family)[-1].version
-    return gallery.get(family, reference)
-
-
-def check_family(gallery: Gallery, family: str) -> None:
-    """Raises NotFound with the nearest names for a family without versions."""
-    gallery.get(family, 1)
 
 
 def on_record(gallery: Gallery, version: ModelVersion) -> Data:
@@ -134,11 +118,6 @@ def page_of(platform: Platform, version: ModelVersion, out: Path, costs: Costs) 
             f"See its metrics with tondo models show {version.name}, or train the model again.",
         )
     return write_page(out, platform.artifacts().path(version.evaluation), version, costs)
-
-
-def main_metrics(version: ModelVersion) -> dict[str, float | None]:
-    """The metrics on all test rows, by name."""
-    return {m.name: m.value for m in version.metrics if m.split == "test" and not m.segment}
 
 
 def compare(left: ModelVersion, right: ModelVersion) -> list[Data]:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from tondo.app.catalog.resources import Resource, Stored, make
+from tondo.app.catalog.changes import Delete, Put
+from tondo.app.catalog.resources import (
+    DEFAULT_MONITOR_LABELS,
+    Resource,
+    Stored,
+    is_default_monitor,
+    make,
+)
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
-from tondo.app.catalog.store import Delete, Put
 
-_LABELS = {"made-by": "platform"}
 _SUFFIX = ".served"
-
-
-def is_own(resource: Resource) -> bool:
-    """Whether the platform has made it, so that it is in no project's files."""
-    return resource.kind == "Monitor" and _LABELS.items() <= resource.labels.items()
 
 
 def default_name(deployment: str) -> str:
@@ -30,8 +30,12 @@ def monitors_to_change(
     They compare what replicas have counted, which costs next to nothing. A declared monitor watches
     the champion, and so replaces only that default.
     """
-    declared = {(m.resource.spec["family"], CHAMPION) for m in monitors if not is_own(m.resource)}
-    defaults = {m.resource.name: m for m in monitors if is_own(m.resource)}
+    declared = {
+        (m.resource.spec["family"], CHAMPION)
+        for m in monitors
+        if not is_default_monitor(m.resource)
+    }
+    defaults = {m.resource.name: m for m in monitors if is_default_monitor(m.resource)}
     taken = {m.resource.name for m in monitors} - defaults.keys()
     chosen: dict[tuple[str, int | str], Resource] = {}
     # Of several deployments, one that has a monitor keeps it.
@@ -49,6 +53,8 @@ def monitors_to_change(
     for name, deployment in wanted.items():
         if name not in defaults:
             fields = {"family": deployment.spec["family"], "rows": "served"}
-            monitor = make("Monitor", name, fields, project=deployment.project, labels=_LABELS)
+            monitor = make(
+                "Monitor", name, fields, project=deployment.project, labels=DEFAULT_MONITOR_LABELS
+            )
             changes.append(Put(monitor, 0))
     return changes

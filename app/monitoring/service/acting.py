@@ -10,11 +10,11 @@ from typing import Any
 
 import orjson
 
-from tondo.app.alerts.policy.findings import failure_of
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.resources import Condition, Status
 from tondo.app.catalog.specs import MonitorSpec
 from tondo.app.control.client import Control, control
+from tondo.app.failures import failure_of
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain

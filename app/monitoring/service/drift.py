@@ -16,12 +16,11 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.resources import Stored, is_default_monitor
 from tondo.app.catalog.selecting import Home, homes_of, selects
 from tondo.app.catalog.specs import DRIFT, MonitorSpec, RuleSpec
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.app.monitoring.policy.default_monitors import is_own
 from tondo.app.monitoring.policy.retraining import (
     Decision,
     DriftEvidence,
@@ -360,7 +359,7 @@ def rules_on(stored: Iterable[Stored], monitor: str) -> dict[str, RuleSpec]:
     resources = {each.resource.address: each.resource for each in stored}
     home, rules = Home(), {}
     watch = resources.get(f"Monitor/{monitor}")
-    if watch is not None and is_own(watch):
+    if watch is not None and is_default_monitor(watch):
         return {}  # patterns mean monitors that somebody has declared
     if watch is not None:
         family = homes_of(resources.values()).get(watch.spec["family"], home)

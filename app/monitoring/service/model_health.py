@@ -6,11 +6,11 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any
 
+from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.production import held
 from tondo.app.catalog.resources import Resource
-from tondo.app.deployments.policy.checks import deployed_models, projects_in
+from tondo.app.catalog.served_models import deployed_models, projects_in
 from tondo.app.installation.compose import Platform
-from tondo.app.models.service.versions import find_version
 from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
 from tondo.app.monitoring.service.served_check import latest_check
 from tondo.app.slo.policy.service_levels import WINDOW, Counts, spent

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import orjson
 
+from tondo.app.catalog.served_models import served_models, services_of
 from tondo.app.catalog.store import Catalog
-from tondo.app.deployments.policy.checks import served_models, services_of
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change

@@ -13,7 +13,7 @@ import pyarrow as pa
 from tondo.app.catalog.deployment_status import Verdict
 from tondo.app.data.service import served_log
 from tondo.app.data.service.online import land
-from tondo.app.deployments.service.explaining import FamilyFilter, logged_row
+from tondo.app.data.service.served_log import FamilyFilter, logged_row
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole

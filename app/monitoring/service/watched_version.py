@@ -6,11 +6,11 @@ from contextlib import suppress
 
 from tondo.app.catalog.deployment_status import progress_of
 from tondo.app.catalog.production import in_production
-from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.resources import Resource, Stored, is_default_monitor
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
-from tondo.app.monitoring.policy.default_monitors import default_name, is_own
+from tondo.app.monitoring.policy.default_monitors import default_name
 from tondo.training.gallery import Gallery, ModelVersion
 
 
@@ -28,7 +28,7 @@ def watched_version(
             with suppress(NotFound):  # it has no version yet, so no requests either
                 served[stored.resource.name] = _served_version(gallery, stored)
     defaults = {default_name(name): version for name, version in served.items()}
-    if is_own(monitor) and monitor.name in defaults:
+    if is_default_monitor(monitor) and monitor.name in defaults:
         version = defaults[monitor.name]
     else:
         try:

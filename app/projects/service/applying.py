@@ -14,13 +14,14 @@ from tondo.app.catalog.history import earlier
 from tondo.app.catalog.names import with_own_names
 from tondo.app.catalog.resources import Resource, of_definition
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.control.client import Control, control, whoami
+from tondo.app.control.client import Control, control
 from tondo.app.control.others_changes import plan_in
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.warnings.units import UnitCheck
 from tondo.app.errors import Conflict
 from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.table_owners import check_new_tables
 from tondo.app.projects.service.history_notes import with_history_notes
 from tondo.app.projects.service.leftovers import leftover_warnings

@@ -7,10 +7,10 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from tondo.app.catalog.changes import CREATE, MEANING
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import reference_of
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.control.plan import CREATE, MEANING
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform

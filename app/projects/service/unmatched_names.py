@@ -13,10 +13,10 @@ from tondo.app.catalog.conditions import evaluate
 from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.selecting import homes_of
+from tondo.app.catalog.served_models import deployed_models, plan_of, services_of
 from tondo.app.catalog.specs import ProjectSpec
 from tondo.app.catalog.version_facts import example_facts, metrics_in, threshold_warnings
 from tondo.app.catalog.visibility import Visibility
-from tondo.app.deployments.policy.checks import deployed_models, plan_of, services_of
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.chain_conditions import check_chain

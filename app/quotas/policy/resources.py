@@ -6,9 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.errors import QuotaTooSmall
-from tondo.app.monitoring.policy.default_monitors import is_own
 from tondo.app.quotas.policy.usage import quotas_of
 from tondo.features.definitions import Source
 from tondo.serving.inputs.policy import USUAL_TIER
@@ -95,7 +94,7 @@ def _default_monitors(resources: Sequence[Resource]) -> set[str]:
         family for family, _ in {(d["family"], d.get("version")) for d in deployments}
     )
     addresses = set()
-    for monitor in filter(is_own, resources):
+    for monitor in filter(is_default_monitor, resources):
         if deployed[monitor.spec["family"]] > 0:
             deployed[monitor.spec["family"]] -= 1
             addresses.add(monitor.address)

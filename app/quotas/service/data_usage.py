@@ -18,18 +18,16 @@ from tondo.app.catalog.chains import homes_of_logs
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.store import Catalog
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.quotas.policy.data import GB, DataUsage, data_quotas_of
 from tondo.app.quotas.service.footprints import Footprints
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.footprint import Footprint, loads
-from tondo.features.offline.lake import MARK
 from tondo.features.offline.upkeep import KeptLake
 from tondo.features.sources import DEAD_LETTERS, Source
 from tondo.features.stream.log import EventLog
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 
-TABLE_PROJECT = f"{MARK}project"
-"""The summary key for the project that a table of batch predictions counts towards."""
 _SAMPLED_EVENTS = 32
 
 

@@ -13,8 +13,7 @@ import orjson
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.jobs.files import write_whole
-
-_FILE = "asked.json"
+from tondo.app.installation.run_lookup import REQUEST_FILE
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,12 +106,12 @@ def new_run_id(family: str) -> str:
 def keep_request(folder: Path, request: RunRequest) -> None:
     """Writes a request into the folder of its run, for the run's process and for later."""
     folder.mkdir(parents=True, exist_ok=True)
-    write_whole(folder / _FILE, asdict(request))
+    write_whole(folder / REQUEST_FILE, asdict(request))
 
 
 def kept_request(folder: Path) -> RunRequest:
     """The request in the folder of a run."""
-    data = orjson.loads((folder / _FILE).read_bytes())
+    data = orjson.loads((folder / REQUEST_FILE).read_bytes())
     paths = {name: data[name] and Path(data[name]) for name in ("project", "file")}
     search = None if data["search"] is None else Search(**data["search"])
     classes = tuple(data.get("classes", ()))

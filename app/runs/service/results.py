@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 from typing import Any
 
+from tondo.app.catalog.model_versions import main_metrics
 from tondo.app.catalog.run_status import SUCCEEDED
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
-from tondo.app.models.service.versions import main_metrics
 from tondo.features.serial import canonical
 from tondo.training.caching.keys import definition_data, frame_digest, seen_by
 from tondo.training.canvas import STEPS, CanvasModel

@@ -22,13 +22,14 @@ from tondo.app.catalog.run_status import (
     run_status,
 )
 from tondo.app.catalog.specs import CHAMPION
-from tondo.app.control.client import Control, controlled_gallery, whoami
+from tondo.app.control.client import Control, controlled_gallery
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.online import not_online
 from tondo.app.errors import NotFound, TondoError
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
 from tondo.app.installation.jobs.submitters import current_job
 from tondo.app.runs.service import results, run_folder

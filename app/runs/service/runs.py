@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Any
 
 from tondo.app.catalog.documents import document_of, status_data
+from tondo.app.catalog.model_versions import main_metrics
 from tondo.app.catalog.resources import Resource, Status, Stored
 from tondo.app.catalog.run_status import (
     CANCELLED,
@@ -22,12 +23,13 @@ from tondo.app.catalog.run_status import (
     message_of,
 )
 from tondo.app.catalog.store import Catalog
-from tondo.app.control.client import Control, control, whoami
-from tondo.app.errors import BadInput, NotFound
+from tondo.app.control.client import Control, control
+from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.files import latest_progress, read_error, read_result
-from tondo.app.models.service.versions import find_version, main_metrics
+from tondo.app.installation.run_lookup import stored_run
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import job_of
@@ -35,7 +37,6 @@ from tondo.app.runs.service.run_folder import cancelled_by, is_at_work, last_sig
 from tondo.app.runs.service.training_quota import with_usage
 from tondo.app.times import written
 from tondo.features.durations import SECOND
-from tondo.features.naming import did_you_mean
 from tondo.training.gallery import Gallery, ModelVersion
 
 Data = dict[str, Any]
@@ -93,22 +94,8 @@ def describe(platform: Platform, run: Stored) -> Data:
 
 
 def find_run(platform: Platform, text: str) -> Stored:
-    """The run with that name, or the one that made the version ``FAMILY[:VERSION|@ALIAS]``.
-
-    The end of a name is enough if it belongs to one run only. Raises NotFound.
-    """
-    with platform.catalog() as catalog:
-        if (run := catalog.find("Run", text)) is not None:
-            return current_state(platform, run)
-        stored = {run.resource.name: run for run in catalog.list("Run")}
-    names = [name for name in stored if text and name.endswith(text)]
-    if len(names) != 1:
-        with suppress(BadInput, NotFound), platform.gallery() as gallery:
-            names = [find_version(gallery, text).lineage.run_id]
-    name = names[0] if len(names) == 1 else text
-    if name not in stored:
-        raise NotFound(f"there is no run {text!r}", did_you_mean(text, stored, "runs"))
-    return current_state(platform, stored[name])
+    """The current state of the run that ``stored_run`` finds. Raises NotFound."""
+    return current_state(platform, stored_run(platform, text))
 
 
 def current_state(platform: Platform, run: Stored) -> Stored:

@@ -10,7 +10,7 @@ from typing import Any
 from tondo.app.access.roles import Identity, caller
 from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.run_status import FAILED, PENDING, failure_detail, run_status
-from tondo.app.control.client import control, whoami
+from tondo.app.control.client import control
 from tondo.app.errors import (
     AppError,
     BadInput,
@@ -22,6 +22,7 @@ from tondo.app.errors import (
 )
 from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.files import latest_progress, read_error, read_result, write_error
 from tondo.app.installation.jobs.submitters import (

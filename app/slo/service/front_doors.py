@@ -6,7 +6,7 @@ import os
 from contextlib import suppress
 from dataclasses import dataclass
 
-from tondo.app.cluster.service.head import haproxy_binary
+from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.durations import MINUTE

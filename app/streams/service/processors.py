@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.documents import resource_from
 from tondo.app.catalog.view_versions import Defined
-from tondo.app.cluster.service.loop.plane import stream_actor
 from tondo.app.control.client import ActorControl
 from tondo.app.errors import Conflict, NotFound, Unavailable
+from tondo.app.installation.actor_names import stream_actor
 from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import lacking_for_nodes

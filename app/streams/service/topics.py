@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from tondo.app.cluster.service.loop.plane import stream_actors
 from tondo.app.errors import BadInput, Conflict, Unavailable
+from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import running_actor

@@ -12,7 +12,7 @@ from typing import Any
 
 import ray
 
-from tondo.app.cluster.service.loop.plane import EVENTS, STREAM, stream_actor, stream_actors
+from tondo.app.installation.actor_names import EVENTS, STREAM, stream_actor, stream_actors
 from tondo.app.installation.cluster import NAMESPACE, actor_names
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import lacking_for_nodes

@@ -37,8 +37,7 @@ from tondo.app.automation.service.view_schedules import ViewSchedules
 from tondo.app.backup.service.standby import Standby, at_home, is_kept
 from tondo.app.catalog.deployment_status import Replica, Slot
 from tondo.app.catalog.store import Catalog
-from tondo.app.cluster.service.head import haproxy_binary
-from tondo.app.cluster.service.loop.plane import CACHE, EVENTS, PREDICTIONS, STREAM, ControlPlane
+from tondo.app.cluster.service.loop.plane import ControlPlane
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.data.service.online import prediction_writers
 from tondo.app.data.service.outage_snapshots import is_due
@@ -48,7 +47,8 @@ from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
 from tondo.app.deployments.service.takeover import unfamiliar_inputs
 from tondo.app.deployments.service.validation import PackageValidator
 from tondo.app.errors import Unavailable
-from tondo.app.installation.cluster import NAMESPACE, Cluster, actor_names
+from tondo.app.installation.actor_names import CACHE, EVENTS, PREDICTIONS, STREAM
+from tondo.app.installation.cluster import NAMESPACE, Cluster, actor_names, haproxy_binary
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.entry_point import BACKGROUND
 from tondo.app.installation.jobs.outcomes import Outcome, outcome

@@ -24,6 +24,7 @@ from tondo.app.catalog.ownership import SERVED_KINDS, projects_by_subject
 from tondo.app.catalog.production import held, was_champion
 from tondo.app.catalog.resources import DEFINITIONS, Stored
 from tondo.app.catalog.run_status import is_open
+from tondo.app.catalog.served_models import policies_of, projects_in, served_models
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.cluster.policy.reconcile import (
@@ -39,21 +40,20 @@ from tondo.app.cluster.policy.reconcile import (
     Validate,
     reconcile,
 )
+from tondo.app.cluster.service.loop.experiments import Experiments
 from tondo.app.cluster.service.loop.world import MemoryOwn, OwnReplicas, Validator, World
-from tondo.app.control.consequences import TableSize
 from tondo.app.control.service import ControlService
-from tondo.app.deployments.policy.checks import policies_of, projects_in, served_models
 from tondo.app.deployments.policy.dedicated_replicas import Scales
 from tondo.app.deployments.policy.state_machine import Deployment
 from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
-from tondo.app.experiments.service.scheduling import Experiments
+from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, cache_actors, stream_actors
+from tondo.app.installation.table_size import TableSize
 from tondo.app.slo.policy.service_levels import FROZEN_TIERS
 from tondo.features.clock import Clock
 from tondo.features.durations import MILLISECOND
 from tondo.features.library import Library
 from tondo.features.plan import resolve
 from tondo.features.serial import canonical, to_data
-from tondo.features.sources import Source
 from tondo.serving.capacity.dedicated_replicas import Needs
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import (
@@ -66,10 +66,6 @@ from tondo.serving.models.desired import (
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.gallery import Gallery, SqliteGallery, check_whole, having
 
-PREDICTIONS = "tondo:predictions"
-EVENTS = "tondo:events"
-STREAM = "tondo:stream"
-CACHE = "tondo:cache"
 _ROUNDS = 12
 _log = logging.getLogger("tondo.control")
 
@@ -81,23 +77,6 @@ Gate = Callable[[str, int], Verdict]
 Spent = Callable[[str, float], bool]
 """Whether the error budget of a model is spent, given the promised availability."""
 FillSchemas = Callable[[Library], Library]
-
-
-def stream_actor(stream: str, partition: int) -> str:
-    """The name of the actor of one log partition."""
-    return f"{STREAM}:{stream}:{partition}"
-
-
-def stream_actors(source: Source) -> list[str]:
-    """The names of the actors of a source's log partitions; none without a stream."""
-    if source.stream is None:
-        return []
-    return [stream_actor(source.stream, number) for number in range(source.partitions)]
-
-
-def cache_actors(count: int) -> tuple[str, ...]:
-    """The names of the feature-cache actors."""
-    return tuple(f"{CACHE}:{number}" for number in range(count))
 
 
 @dataclass

@@ -6,28 +6,30 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from tondo.app.catalog.deployment_status import Candidate, Progress, Replica, Verdict, progress_of
-from tondo.app.catalog.resources import Stored
-from tondo.app.catalog.specs import ArmSpec, DeploymentSpec, ExperimentSpec, reference_of
-from tondo.app.catalog.store import Catalog
-from tondo.app.cluster.service.loop.world import World
-from tondo.app.deployments.policy.checks import deployment_of
-from tondo.app.errors import Conflict, TondoError
-from tondo.app.experiments.policy.arms import (
+from tondo.app.catalog.experiment_status import (
     REFUSED,
     RUNNING,
     STOPPED,
     WAITING,
     Course,
-    ServedArms,
     course_in,
     course_of,
+    status_of_course,
+    stopped,
+)
+from tondo.app.catalog.resources import Stored
+from tondo.app.catalog.served_models import deployment_of
+from tondo.app.catalog.specs import ArmSpec, DeploymentSpec, ExperimentSpec, reference_of
+from tondo.app.catalog.store import Catalog
+from tondo.app.cluster.service.loop.world import World
+from tondo.app.errors import Conflict, TondoError
+from tondo.app.experiments.policy.arms import (
+    ServedArms,
     free_place,
     harmful,
     run_of,
     served_arms,
     share_of,
-    status_of_course,
-    stopped,
 )
 from tondo.app.times import written
 from tondo.features.clock import Clock

@@ -1,0 +1,101 @@
+"""Looks up deployed models by their public names, with their feature services and policies."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping
+
+from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
+from tondo.app.errors import NotFound, TondoError
+from tondo.features.durations import MILLISECOND
+from tondo.features.library import Library
+from tondo.features.naming import did_you_mean
+from tondo.features.plan import ServicePlan, resolve
+from tondo.serving.inputs.policy import ServingPolicy
+
+
+def policies_of(
+    resources: Iterable[Resource], waiting: Collection[str] = ()
+) -> tuple[ServingPolicy, ...]:
+    """The policies of all models with other than default settings, by name.
+
+    Models that are ``waiting`` for a version have one too, which tells replicas that they exist.
+    """
+    resources = list(resources)
+    projects = projects_in(resources)
+    policies = (
+        ServingPolicy(
+            model=model,
+            family=spec.family,
+            tier=projects[resource.project].tier,
+            deadline_us=spec.deadline or 0,
+            fallback=spec.fallback.model,
+            constant=spec.fallback.constant,
+            late_us=int(projects[resource.project].slo.p99_ms * MILLISECOND),
+        )
+        for model, (resource, spec) in sorted(deployed_models(resources).items())
+    )
+    return tuple(policy for policy in policies if not policy.is_usual or policy.model in waiting)
+
+
+def projects_in(resources: Iterable[Resource]) -> Mapping[str, ProjectSpec]:
+    """The projects by name. One that was not applied has the defaults."""
+    specs = {r.name: ProjectSpec.model_validate(r.spec) for r in resources if r.kind == "Project"}
+    return defaultdict(ProjectSpec, specs)
+
+
+def falls_back_on(other: Resource, resource: Resource) -> bool:
+    """Whether ``other`` is a deployment that falls back on the model of ``resource``."""
+    if not other.kind == resource.kind == "Deployment" or other.name == resource.name:
+        return False
+    stand_in = DeploymentSpec.model_validate(other.spec).fallback.model
+    return bool(stand_in) and stand_in == DeploymentSpec.model_validate(resource.spec).served_as
+
+
+def deployment_of(model: str, deployments: Iterable[Stored]) -> tuple[Stored, DeploymentSpec]:
+    """The deployment that serves a model. Raises NotFound with the nearest names."""
+    stored = {each.resource.name: each for each in deployments}
+    served = deployed_models(each.resource for each in stored.values())
+    if model not in served:
+        raise NotFound(f"no deployment serves {model!r}", did_you_mean(model, served, "models"))
+    resource, spec = served[model]
+    return stored[resource.name], spec
+
+
+def deployed_models(resources: Iterable[Resource]) -> dict[str, tuple[Resource, DeploymentSpec]]:
+    """Deployments by public name; of two, the first by name counts, as in the control loop."""
+    served = served_models(resources).items()
+    return {name: (each, DeploymentSpec.model_validate(each.spec)) for name, each in served}
+
+
+def served_models(resources: Iterable[Resource]) -> dict[str, Resource]:
+    """The same, for callers that read thousands of deployments and little of their specs."""
+    served: dict[str, Resource] = {}
+    for resource in sorted(resources, key=lambda r: r.name):
+        if resource.kind == "Deployment":
+            served.setdefault(resource.spec.get("model") or resource.spec["family"], resource)
+    return served
+
+
+def services_of(resources: Iterable[Resource]) -> dict[str, str]:
+    """The feature service of each model family."""
+    return {r.name: str(r.spec["service"]) for r in resources if r.kind == "ModelFamily"}
+
+
+def request_fields(
+    services: Mapping[str, str], library: Library, spec: DeploymentSpec
+) -> dict[str, str]:
+    """The fields and keys that a request for the family needs; {} if they are not known yet."""
+    plan = plan_of(services, library, spec)
+    return {} if plan is None else {**plan.request_columns, **plan.key_columns}
+
+
+def plan_of(
+    services: Mapping[str, str], library: Library, spec: DeploymentSpec
+) -> ServicePlan | None:
+    """The features of the family that is served, or None if they are not known yet."""
+    try:
+        return resolve(library, services[spec.family])
+    except (KeyError, TondoError):
+        return None

@@ -1,0 +1,30 @@
+"""The kinds of background jobs, and how messages describe them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from tondo.app.catalog.platform_parts import MAINTENANCE, SNAPSHOTS
+from tondo.app.installation.jobs.records import JobKind
+
+
+class JobDescription(NamedTuple):
+    """What a kind of job runs, and what its alert is about; ``{}`` stands for its subject."""
+
+    command: str
+    resource: str
+    title: str
+    name: str = "{}"
+
+
+JOB_KINDS: Mapping[JobKind, JobDescription] = {
+    "experiment": JobDescription("experiment adapt {}", "Experiment/{}", "adapting the shares"),
+    "maintain": JobDescription("lake maintain", MAINTENANCE, "lake maintenance", "lake"),
+    "rollout": JobDescription(
+        "rollout check {}", "Deployment/{}", "comparing the rollout's outcomes"
+    ),
+    "snapshot": JobDescription(
+        "features snapshot", SNAPSHOTS, "the snapshot for store outages", "outages"
+    ),
+}

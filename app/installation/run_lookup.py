@@ -1,0 +1,44 @@
+"""Finds a training run by its name, for permission checks as well as for the runs themselves."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+import orjson
+
+from tondo.app.catalog.model_versions import find_version
+from tondo.app.catalog.resources import Stored
+from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.features.naming import did_you_mean
+
+REQUEST_FILE = "asked.json"
+"""The file in a run's folder that has its request."""
+
+
+def requested_family(folder: Path) -> str | None:
+    """The model family of the run in a folder; None if it has no readable request."""
+    try:
+        return str(orjson.loads((folder / REQUEST_FILE).read_bytes())["family"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return None
+
+
+def stored_run(platform: Platform, text: str) -> Stored:
+    """The run with that name, or the one that made the version ``FAMILY[:VERSION|@ALIAS]``.
+
+    The end of a name is enough if it belongs to one run only. Raises NotFound.
+    """
+    with platform.catalog() as catalog:
+        if (run := catalog.find("Run", text)) is not None:
+            return run
+        stored = {run.resource.name: run for run in catalog.list("Run")}
+    names = [name for name in stored if text and name.endswith(text)]
+    if len(names) != 1:
+        with suppress(BadInput, NotFound), platform.gallery() as gallery:
+            names = [find_version(gallery, text).lineage.run_id]
+    name = names[0] if len(names) == 1 else text
+    if name not in stored:
+        raise NotFound(f"there is no run {text!r}", did_you_mean(text, stored, "runs"))
+    return stored[name]

@@ -1,0 +1,159 @@
+"""``tondo get, describe, delete, wait, why``."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Annotated, Any
+
+import typer
+
+from tondo.app.catalog.kinds import KINDS, kind_of
+from tondo.app.client.session import here
+from tondo.app.errors import usage
+from tondo.app.projects.commands import Address, YesOption, parse_address
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    as_yaml,
+    brief,
+    confirm,
+    say,
+    show_list,
+    show_one,
+)
+
+Kind = Annotated[str, typer.Argument(help=f"One of {', '.join(KINDS)}.")]
+
+
+def get(
+    kind: Kind,
+    name: Annotated[str | None, typer.Argument(help="Show only this resource.")] = None,
+    output: OutputOption = Output.table,
+) -> None:
+    """List the resources of a kind, or get one."""
+    with usage():
+        exact = kind_of(kind)
+    documents = (
+        here().resources(exact) if name is None else [_document(here().resource(exact, name))]
+    )
+    if name is not None and output is not Output.table:
+        show_one(documents[0], output, str)
+        return
+    columns = {
+        "NAME": lambda d: d["metadata"]["name"],
+        "PROJECT": lambda d: d["metadata"]["project"],
+        "OWNER": lambda d: d["metadata"]["owner"],
+        "GENERATION": lambda d: d["metadata"]["generation"],
+        "FINGERPRINT": lambda d: d["metadata"]["fingerprint"],
+        "PHASE": lambda d: d["status"]["phase"] or "-",
+        **_ALSO.get(exact, {}),
+    }
+    show_list(documents, columns, output, none=f"There is no {exact}. Apply one: tondo apply PATH")
+
+
+_ALSO: Mapping[str, Columns] = {
+    "Schedule": {
+        "NEXT": lambda d: brief(d["status"].get("next")),
+        "LAST RUN": lambda d: d["status"].get("lastResult"),
+    }
+}
+
+
+def describe(address: Address, output: OutputOption = Output.table) -> None:
+    """Show a resource with its status and history."""
+    kind, name = parse_address(address)
+    resource = here().resource(kind, name)
+    show_one(resource, output, lambda: _described(resource))
+
+
+def delete(
+    address: Address,
+    yes: YesOption = False,
+) -> None:
+    """Remove a resource from the catalog."""
+    kind, name = parse_address(address)
+    here().resource(kind, name)
+    if not yes:
+        confirm(f"Delete {kind}/{name}?")
+    here().delete(kind, name)
+    say(f"{kind}/{name} is deleted")
+
+
+def wait(
+    address: Address,
+    condition: Annotated[
+        str,
+        typer.Option("--for", metavar="CONDITION", help="A phase or condition: Ready, Deleted, …"),
+    ],
+    timeout: Annotated[float, typer.Option(min=0, help="How many seconds to wait.")] = 60.0,
+) -> None:
+    """Wait until a resource reaches a phase or condition."""
+    from tondo.app.resources.service.waiting import DELETED, wait_for, wait_until_deleted
+
+    kind, name = parse_address(address)
+    look = partial(here().resource, kind, name)
+    if condition.lower() == DELETED:
+        rows = here().status if kind == "Deployment" else list
+        wait_until_deleted(look, rows, timeout)
+    else:
+        wait_for(look, condition, timeout)
+    say(f"{kind}/{name} is {condition}")
+
+
+def why(address: Address, output: OutputOption = Output.table) -> None:
+    """Explain the state of a resource."""
+    kind, name = parse_address(address)
+    resource = here().resource(kind, name)
+    latest = resource["events"][-10:]
+    data = {"kind": kind, "name": name, "status": resource["status"], "events": latest}
+    show_one(data, output, lambda: _why_text(data))
+
+
+def _document(resource: Mapping[str, Any]) -> dict[str, Any]:
+    """A resource without its history."""
+    return {part: value for part, value in resource.items() if part != "events"}
+
+
+def _described(resource: Mapping[str, Any]) -> str:
+    return f"{as_yaml(_document(resource))}\n{_history_text(resource['events'])}"
+
+
+def _why_text(data: Mapping[str, Any]) -> str:
+    status = data["status"]
+    lines = [f"{data['kind']}/{data['name']}: {status['phase'] or _without_status(data['kind'])}"]
+    for condition in status["conditions"]:
+        state = "true" if condition["status"] else "false"
+        lines.append(
+            f"  {condition['type']} is {state} since {brief(condition['lastTransitionTime'])}"
+        )
+        lines += [f"    {condition['message']}"] if condition["message"] else []
+        if condition["operatorMessage"]:
+            lines.append(f"    For the operator: {condition['operatorMessage']}")
+        lines += [f"    Hint: {condition['hint']}"] if condition["hint"] else []
+    return "\n".join([*lines, _history_text(data["events"])])
+
+
+def _without_status(kind: str) -> str:
+    if kind in ("Deployment", "Monitor", "Rule", "Schedule"):
+        return "no status yet, because only a running platform looks at it: tondo up"
+    return "applied"
+
+
+def _history_text(events: Sequence[Mapping[str, Any]]) -> str:
+    from tondo.app.catalog.differences import difference_lines
+
+    lines = ["history:"]
+    for event in events:
+        lines.append(f"  {brief(event['at'])}  {event['action']}  {_details(event)}")
+        lines += [f"      {line}" for line in difference_lines(event.get("fields", ()))]
+    return "\n".join(lines)
+
+
+def _details(event: Mapping[str, Any]) -> str:
+    if event["action"] == "phase":
+        return f"{event['from'] or 'nothing'} -> {event['to']}"
+    reason = f": {event['reason']}" if event.get("reason") else ""
+    what = event["order"] if event["action"] == "order" else f"generation {event['generation']}"
+    return f"{what} by {event['actor'] or 'unknown'}{reason}"
