@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from importlib import import_module
+from types import ModuleType
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
@@ -29,3 +30,10 @@ def names_of(
         return found
 
     return get, lambda: sorted({*vars(sys.modules[package]), *modules})
+
+
+def lazy_module(name: str) -> ModuleType:
+    """A stand-in for a module, which imports it when one of its attributes is first used."""
+    module = ModuleType(name)
+    vars(module)["__getattr__"] = lambda attribute: getattr(import_module(name), attribute)
+    return module

@@ -10,9 +10,24 @@ from typing import Any
 import yaml
 
 from tests.two_teams import PROMPT, TEAM, Target, resource
+from tondo.app.alerts import operations as alert_operations
+from tondo.app.automation import operations as automation_operations
 from tondo.app.client.remote import Remote
-from tondo.app.operations import data, gateway, lake, models, people, resources, running, trainings
+from tondo.app.data.operations import features as feature_operations
+from tondo.app.data.operations import joins as join_operations
+from tondo.app.data.operations import lake as lake_operations
+from tondo.app.data.operations import loading as loading_operations
+from tondo.app.deployments import operations as deployment_operations
+from tondo.app.experiments import operations as experiment_operations
+from tondo.app.keys import operations as key_operations
+from tondo.app.llm import operations as llm_operations
+from tondo.app.models import operations as model_operations
+from tondo.app.monitoring import operations as monitoring_operations
 from tondo.app.operations.declaring import Operation
+from tondo.app.projects import operations as project_operations
+from tondo.app.resources import operations as resource_operations
+from tondo.app.runs import operations as run_operations
+from tondo.app.streams import operations as stream_operations
 
 DONE, FAILED, REFUSED = "done", "failed", "refused"
 ORDERS = """order_id,customer_id,amount,items,ordered_at,returned
@@ -54,12 +69,14 @@ def platform_changes() -> list[Change]:
     """The changes that concern all projects, and so are not for teams."""
     prune = {"keep": 1, "olderThan": "1s", "dryRun": False}
     return [
-        Change(data.take_snapshot, {}, Remote.snapshot, "features snapshot", REFUSED),
-        Change(lake.maintain, {"request": {}}, Remote.maintain, "lake maintain", REFUSED),
-        Change(lake.publish, {}, Remote.publish, "lake publish", REFUSED),
-        Change(running.test_alerts, {}, Remote.test_alerts, "alerts test", REFUSED),
+        Change(feature_operations.take_snapshot, {}, Remote.snapshot, "features snapshot", REFUSED),
         Change(
-            models.prune_models,
+            lake_operations.maintain, {"request": {}}, Remote.maintain, "lake maintain", REFUSED
+        ),
+        Change(lake_operations.publish, {}, Remote.publish, "lake publish", REFUSED),
+        Change(alert_operations.test_alerts, {}, Remote.test_alerts, "alerts test", REFUSED),
+        Change(
+            model_operations.prune_models,
             {"request": prune},
             lambda remote: remote.prune_models(keep=1, older_than="1s"),
             "models prune --keep 1 --older-than 1s --yes",
@@ -75,46 +92,46 @@ def _data(target: Target) -> list[Change]:
     spine.write_text("customer_id,event_time\nc7,2020-01-02T00:00:00Z\n")
     return [
         Change(
-            data.ingest,
+            loading_operations.ingest,
             {"source": source, "request": {"rows": [rows]}},
             lambda remote: remote.ingest(source, rows),
             f"features ingest {source} {rows}",
         ),
         # The source follows no topic, so these get past the permissions and then fail.
         Change(
-            data.replay_topic,
+            stream_operations.replay_topic,
             {"source": source},
             lambda remote: remote.replay(source),
             f"features replay {source}",
             FAILED,
         ),
         Change(
-            data.resume_topic,
+            stream_operations.resume_topic,
             {"source": source},
             lambda remote: remote.resume(source),
             f"features resume {source}",
             FAILED,
         ),
         Change(
-            data.materialize,
+            feature_operations.materialize,
             {"view": view, "request": {}},
             lambda remote: remote.materialize(view),
             f"features materialize {view}",
         ),
         Change(
-            data.compute_statistics,
+            feature_operations.compute_statistics,
             {"view": view, "request": {}},
             lambda remote: remote.stats(view),
             f"features stats {view}",
         ),
         Change(
-            data.create_set,
+            join_operations.create_set,
             {"request": {"features": f"{view}:*", "rows": spine}},
             lambda remote: remote.make_set(spine, f"{view}:*"),
             f"sets create --features {view}:* --spine {spine}",
         ),
         Change(
-            data.check,
+            monitoring_operations.check,
             {"service": service},
             lambda remote: remote.check(service),
             f"features check {service}",
@@ -127,50 +144,50 @@ def _models(target: Target, exported: Path) -> list[Change]:
     family, version, schedule = target.family, target.version, target.name("weekly")
     return [
         Change(
-            models.label,
+            model_operations.label,
             {"reference": version, "request": {"labels": {"team": "x"}}},
             lambda remote: remote.label(version, team="x"),
             f"models label {version} team=x",
         ),
         Change(
-            models.promote,
+            model_operations.promote,
             {"family": family, "alias": "candidate", "request": {"version": 1}},
             lambda remote: remote.promote(version, "candidate"),
             f"models promote {version} --alias candidate",
         ),
         Change(
-            models.rebuild,
+            model_operations.rebuild,
             {"reference": version},
             lambda remote: remote.rebuild(version),
             f"models rebuild {version}",
         ),
         Change(
-            models.compress,
+            model_operations.compress,
             {"reference": version, "request": {}},
             lambda remote: remote.compress(version),
             f"models compress {version}",
         ),
         Change(
-            models.import_model,
+            model_operations.import_model,
             {"family": family, "request": {"file": exported}},
             lambda remote: remote.import_model(family, exported),
             f"models import {family} {exported}",
         ),
         Change(
-            trainings.train,
+            run_operations.train,
             {"request": {"family": family}},
             lambda remote: remote.train(family),
             f"train {family}",
         ),
         Change(
-            trainings.backfill,
+            automation_operations.backfill,
             {"schedule": schedule, "request": {"span": "2024-01-01", "dryRun": False}},
             lambda remote: remote.backfill(schedule, "2024-01-01"),
             f"runs backfill {schedule} 2024-01-01 --yes",
             FAILED,  # the model has fixed periods
         ),
         Change(
-            trainings.cancel,
+            run_operations.cancel,
             {"run": target.run},
             lambda remote: remote.cancel_run(target.run),
             f"runs cancel {target.run}",
@@ -184,35 +201,35 @@ def _running(target: Target) -> list[Change]:
     address = f"Deployment/{deployment}"
     return [
         Change(
-            running.order_rollout,
+            deployment_operations.order_rollout,
             {"deployment": deployment, "request": {"order": "undo", "reason": "worse"}},
             lambda remote: remote.rollout(deployment, "undo", reason="worse"),
             f"rollout undo {deployment} --reason worse",
             FAILED,
         ),
         Change(
-            running.check_rollout,
+            deployment_operations.check_rollout,
             {"deployment": deployment},
             lambda remote: remote.check_rollout(deployment),
             f"rollout check {deployment}",
             FAILED,
         ),
         Change(
-            running.adapt_experiment,
+            experiment_operations.adapt_experiment,
             {"experiment": experiment},
             lambda remote: remote.adapt(experiment),
             f"experiment adapt {experiment}",
             FAILED,
         ),
         Change(
-            running.decide_experiment,
+            experiment_operations.decide_experiment,
             {"experiment": experiment, "request": {"arm": "new", "reason": "better"}},
             lambda remote: remote.decide(experiment, "new", "better"),
             f"experiment decide {experiment} --arm new --reason better",
             FAILED,
         ),
         Change(
-            running.silence,
+            alert_operations.silence,
             {"request": {"resource": address, "for": "1h"}},
             lambda remote: remote.silence(address, "1h"),
             f"alerts silence {address} --for 1h",
@@ -226,19 +243,19 @@ def _access(target: Target) -> list[Change]:
     Path("prompt.yaml").write_text(yaml.safe_dump(content := {**PROMPT, "model": "large"}))
     return [
         Change(
-            people.create_key,
+            key_operations.create_key,
             {"request": {"name": "client", "only": [only]}},
             lambda remote: remote.create_key("client", only=[only]),
             f"keys create client --only {only}",
         ),
         Change(
-            people.create_key,
+            key_operations.create_key,
             {"request": {"name": "ci", "role": "owner", "projects": [project]}},
             lambda remote: remote.create_key("ci", role="owner", projects=[project]),
             f"keys create ci --role owner --project {project}",
         ),
         Change(
-            people.revoke_key,
+            key_operations.revoke_key,
             {"key": key},
             lambda remote: remote.revoke_key(key),
             f"keys revoke {key}",
@@ -246,27 +263,27 @@ def _access(target: Target) -> list[Change]:
             outcome_elsewhere=REFUSED if "/" in key else FAILED,
         ),
         Change(
-            gateway.create_llm_key,
+            llm_operations.create_llm_key,
             {"request": {"name": "chat", "project": project}},
             lambda remote: remote.create_llm_key("chat", project=project),
             f"llm keys create chat --project {project}",
             REFUSED,
         ),
         Change(
-            gateway.revoke_llm_key,
+            llm_operations.revoke_llm_key,
             {"key": target.operators_key},
             lambda remote: remote.revoke_llm_key(target.operators_key),
             f"llm keys revoke {target.operators_key}",
             REFUSED,
         ),
         Change(
-            gateway.add_prompt,
+            llm_operations.add_prompt,
             {"prompt": prompt, "request": content},
             lambda remote: remote.add_prompt(prompt, content),
             f"llm prompts add {prompt} prompt.yaml",
         ),
         Change(
-            gateway.promote_prompt,
+            llm_operations.promote_prompt,
             {"prompt": f"{prompt}@1", "request": {"label": "test"}},
             lambda remote: remote.promote_prompt(f"{prompt}@1", "test"),
             f"llm prompts promote {prompt}@1 --label test",
@@ -282,13 +299,13 @@ def _resources(target: Target) -> list[Change]:
         _apply(resource("Monitor", "extra", target.project, family=target.family)),
         _apply(resource("Rule", "promoting", TEAM, **promoting)),
         Change(
-            resources.undo,
+            project_operations.undo,
             {**named, "request": {}},
             lambda remote: remote.undo("Monitor", monitor),
             f"undo Monitor/{monitor} --yes",
         ),
         Change(
-            resources.delete,
+            resource_operations.delete,
             named,
             lambda remote: remote.delete("Monitor", monitor),
             f"delete Monitor/{monitor} --yes",
@@ -300,7 +317,7 @@ def _apply(document: dict[str, Any]) -> Change:
     file = Path(f"{document['metadata']['name']}.yaml")
     file.write_text(yaml.safe_dump(document))
     return Change(
-        resources.apply,
+        project_operations.apply,
         {"wanted": {"resources": [document]}},
         lambda remote: remote.apply(file),
         f"apply {file} --yes",

@@ -15,9 +15,11 @@ from tondo.app.alerts.service.book import AlertBook
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.run_status import RUNNING, record, run_status
 from tondo.app.cli import run
+from tondo.app.data.operations import features as feature_operations
 from tondo.app.installation.compose import Platform, open_platform
+from tondo.app.keys import operations as key_operations
+from tondo.app.llm import operations as llm_operations
 from tondo.app.llm.service.assembly import open_prompts
-from tondo.app.operations import data, gateway, people
 from tondo.app.operations.declaring import here
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.runs.service.run_folder import at_work, cancelled_by
@@ -156,15 +158,15 @@ def digest(platform: Platform, team: str, now: str) -> dict[str, Any]:
     lake, prompts = platform.lake(), open_prompts(platform)
     values = {"features": "buying:*", "keys": {"customer_id": "c7"}, "at": now}
     _, silences = AlertBook(platform.home.alerts).read(platform.clock.now())
-    keys = [*people.list_keys.call(platform, operator)]
-    keys += gateway.list_llm_keys.call(platform, operator)
+    keys = [*key_operations.list_keys.call(platform, operator)]
+    keys += llm_operations.list_llm_keys.call(platform, operator)
     parts = {
         "resources": [document_of(each) for each in stored],
         "versions": versions,
         "aliases": aliases,
         "cancelled runs": [cancelled_by(platform.home.training / target.run)],
         "tables": [lake.history(table) for table in tables],
-        "online": data.read_values.call(platform, operator, request=values)["values"],
+        "online": feature_operations.read_values.call(platform, operator, request=values)["values"],
         "keys": [key for key in keys if team in str(key)],
         "prompts": {
             name: (prompts.versions(name), prompts.labels(name))

@@ -11,8 +11,8 @@ from fastapi import FastAPI
 from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
 
-from tondo.app.api import administration, data, features, observations, ray_jobs
-from tondo.app.api.agents import routes
+from tondo.app.api import administration, files, metrics, ray_jobs
+from tondo.app.api.agents.routes import routes as agent_routes
 from tondo.app.api.callers import Callers
 from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import HOME
@@ -21,34 +21,41 @@ from tondo.app.api.entrance import Entrance
 from tondo.app.api.problems import PREFIX, refused
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.refusals import Refusals
+from tondo.app.api.registry import all_operations
 from tondo.app.api.routing import Routes
+from tondo.app.audit.routes import routes as audit_routes
 from tondo.app.catalog.store import Catalog
 from tondo.app.diagnostics.service.dashboards import known_metrics
+from tondo.app.discovery.routes import routes as discovery_routes
+from tondo.app.erasure.routes import routes as erasure_routes
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
-from tondo.app.operations import (
-    diagnostics,
-    gateway,
-    models,
-    overview,
-    resources,
-    running,
-    trainings,
-)
+from tondo.app.monitoring.routes import routes as monitoring_routes
+from tondo.app.streams.routes import routes as stream_routes
 
 _OPEN_PAGES = (f"{HOME}/{page}" for page in ("enter", "live.js", "sign-in"))
 OPEN = frozenset({f"{PREFIX}/v1/sign-on", *_OPEN_PAGES})
 """Paths that need no key."""
+
+
+def _operation_routes() -> list[Routes]:
+    groups: dict[str, Routes] = {}
+    for area, operation in all_operations():
+        groups.setdefault(area.tag, Routes(area.tag)).add_operation(operation)
+    return list(groups.values())
+
+
 GROUPS = (
-    Routes("Resources", resources),
-    features.routes,
-    data.routes,
-    Routes("Models", models),
-    Routes("Operations", diagnostics, running, trainings, overview),
-    Routes("GenAI Gateway", gateway),
-    observations.routes,
+    *_operation_routes(),
+    discovery_routes,
+    files.routes,
+    metrics.routes,
+    stream_routes,
+    monitoring_routes,
+    erasure_routes,
     administration.routes,
-    routes.routes,
+    audit_routes,
+    agent_routes,
 )
 """All routes, in the order of the OpenAPI document."""
 

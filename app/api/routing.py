@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from inspect import Parameter, Signature
-from types import ModuleType
 from typing import Annotated, Any, TypeVar
 
 from fastapi import APIRouter, Depends, Query, Request
@@ -26,7 +25,6 @@ from tondo.app.operations.declaring import (
     Scope,
     check_caller,
     is_body,
-    operations_in,
 )
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.worker import begin
@@ -54,16 +52,14 @@ class Needs:
 
 
 class Routes(APIRouter):
-    """A group of routes, with one for each operation in some modules.
+    """A group of routes with one OpenAPI tag.
 
     ``needs`` has what each of them asks for, by method and path.
     """
 
-    def __init__(self, tag: str, *modules: ModuleType) -> None:
+    def __init__(self, tag: str) -> None:
         super().__init__(tags=[tag])
         self.needs: dict[tuple[str, str], Needs] = {}
-        for module in modules:
-            self._offer(module)
 
     def add(
         self, method: str, path: str, role: Role, scope: Scope = Scope.EVERYWHERE, **more: Any
@@ -85,11 +81,14 @@ class Routes(APIRouter):
 
         return added
 
-    def _offer(self, module: ModuleType) -> None:
-        for each in operations_in(module):
-            is_page = each.signature.return_annotation is Page
-            more = {"response_class": HTMLResponse} if is_page else {}
-            self.add(each.method, each.path, each.role, each.scope, **more)(_handler(each))
+    def add_operation(self, operation: Operation) -> None:
+        """Declares the route of an operation."""
+        is_page = operation.signature.return_annotation is Page
+        more = {"response_class": HTMLResponse} if is_page else {}
+        declare = self.add(
+            operation.method, operation.path, operation.role, operation.scope, **more
+        )
+        declare(_handler(operation))
 
 
 def _handler(operation: Operation) -> Callable[..., Any]:

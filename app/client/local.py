@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.catalog.names import STORED
 from tondo.app.client.arguments import project_paths
 from tondo.app.client.calls import with_warnings
+from tondo.app.client.installation import Installation
 from tondo.app.client.results import Result
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.projects.service import applying
-from tondo.app.surface.installation import Installation
 from tondo.app.terminal.progress import Advance, no_progress, progress
 from tondo.features.frozen import ByValue
 
@@ -200,7 +200,7 @@ class Store(Installation):
         self, model: str, request: Mapping[str, Any], project: str | Path | None
     ) -> RunRequest:
         from tondo.app.operations.declaring import checked
-        from tondo.app.operations.trainings import Training, request_of
+        from tondo.app.runs.operations import Training, request_of
 
         body = checked(Training, {**request, "family": model})
         place = None if project is None else Path(project)

@@ -21,6 +21,7 @@ from tondo.app.catalog.resources import read_document
 from tondo.app.client.arrow_tables import files_in
 from tondo.app.client.calls import with_warnings
 from tondo.app.client.connection import Connection
+from tondo.app.client.installation import Installation
 from tondo.app.client.results import Result
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.current_project import project_here
@@ -29,7 +30,6 @@ from tondo.app.operations.declaring import ROWS, Operation, Page
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.sending import packed
 from tondo.app.runs.service.request import job_of
-from tondo.app.surface.installation import Installation
 from tondo.app.terminal.progress import Advance, no_progress, progress
 from tondo.features.offline.outputs import check_output
 

@@ -58,7 +58,7 @@ def check(
 def _act_on(name: str, until: str | None) -> dict[str, Any]:
     """Checks a monitor as the platform's own jobs do."""
     from tondo.app.monitoring.service.acting import check_monitor
-    from tondo.app.operations.data import end_of
+    from tondo.app.operations.requests import end_of
 
     end = end_of(platform(), until)
     with progress(f"monitor {name}") as advance:

@@ -7,6 +7,7 @@ route of each, and ``Store`` and ``Remote`` call it here or through that route.
 from __future__ import annotations
 
 import inspect
+import pkgutil
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
@@ -14,7 +15,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
-from types import ModuleType
+from importlib import import_module
 from typing import Any, NewType, TypeVar
 from urllib.parse import quote
 
@@ -302,7 +303,11 @@ def operation(
     return lambda function: Operation(function, method, path, role, scope, does, noted)
 
 
-def operations_in(module: ModuleType) -> list[Operation]:
-    """The operations that a module declares, in their order."""
+def operations_in(module_name: str) -> list[Operation]:
+    """The operations that a module declares, or all modules of a package."""
+    module = import_module(module_name)
+    if hasattr(module, "__path__"):
+        children = pkgutil.iter_modules(module.__path__, f"{module_name}.")
+        return [each for child in children for each in operations_in(child.name)]
     named = [each for each in vars(module).values() if isinstance(each, Operation)]
-    return [each for each in named if each.function.__module__ == module.__name__]
+    return [each for each in named if each.function.__module__ == module_name]

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
+from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.project_quotas import limited_by_path
@@ -118,3 +119,9 @@ def without_names(text: str) -> str:
 def visible(rows: Iterable[Data], identity: Identity, project: Callable[[Data], str]) -> list[Data]:
     """The rows of projects that a caller may see."""
     return [row for row in rows if identity.may(Role.VIEWER, project(row))]
+
+
+def check_alias_owner(platform: Platform, who: Identity, spec: DeploymentSpec) -> None:
+    """Raises Forbidden if an alias would move whose family is in a project of others."""
+    if isinstance(spec.reference, str):
+        refuse_without(who, Role.OWNER, families_in(platform).get(spec.family, ""))

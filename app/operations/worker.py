@@ -44,8 +44,7 @@ def begin(platform: Platform, who: Identity, operation: Operation, **arguments: 
     if not operation.takes_long:
         return operation.run(platform, who, **values)
     plain = {name: _plain(value) for name, value in values.items()}
-    module = operation.function.__module__.rpartition(".")[2]
-    named = {"module": module, "operation": operation.name}
+    named = {"module": operation.function.__module__, "operation": operation.name}
     request: dict[str, Any] = {**named, "arguments": plain, "who": asdict(who)}
     request["variables"] = variables_for(submitter_for(platform, who, who.project))
     with operation.errors_on_record(platform, who, arguments):
@@ -90,7 +89,7 @@ def main(folder: Path) -> int:
 def _answer(
     folder: Path, module: str, operation: str, arguments: dict[str, Any], who: Mapping[str, Any]
 ) -> Any:
-    wanted: Operation = getattr(import_module(f"tondo.app.operations.{module}"), operation)
+    wanted: Operation = getattr(import_module(module), operation)
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])
     caller.set(identity)

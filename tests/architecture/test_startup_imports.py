@@ -12,7 +12,7 @@ UNWANTED = ["jsonschema", "python_calamine", "pyarrow.parquet", "tondo.genai_gat
 
 def test_a_command_does_not_load_the_gateway_or_the_file_readers(root: Path) -> None:
     """The audit log and the quotas are part of each command, and must stay cheap to import."""
-    modules = "tondo.app.cli, tondo.app.client.local, tondo.app.operations.resources"
+    modules = "tondo.app.cli, tondo.app.client.local, tondo.app.projects.operations"
     probe = f"import sys, {modules}; print(*[n for n in {UNWANTED!r} if n in sys.modules])"
     paths = os.pathsep.join([str(root), *sys.path])
     done = subprocess.run(

@@ -27,9 +27,9 @@ from tests.erasure_teams import (
 from tests.erasure_world import KEY, NOON, held
 from tondo.app.access.roles import Identity, Role
 from tondo.app.alerts.service.book import AlertBook
-from tondo.app.api import observations
-from tondo.app.api.observations import erasures
 from tondo.app.catalog.resources import make
+from tondo.app.erasure import routes as erasure_routes
+from tondo.app.erasure.routes import erasures
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
@@ -135,7 +135,7 @@ def test_erasing_across_projects_is_an_explicit_choice(
     assert sorted(alert.resource for alert in alerts) == ["Project/ann", "Project/bob"]
     for project, listed in (("ann", [["ann"]]), ("bob", [["bob"]]), ("carl", [])):
         member = Identity("key:member", {project: Role.VIEWER})
-        proofs = observations.erasures(shared, member)
+        proofs = erasure_routes.erasures(shared, member)
         assert [proof["projects"] for proof in proofs] == listed
         assert all(p["rows"] == sum(place["rows"] for place in p["places"]) for p in proofs)
     for alert in alerts:

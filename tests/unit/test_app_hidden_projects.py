@@ -20,9 +20,10 @@ from tondo.app.catalog.run_status import SUCCEEDED, record, run_status
 from tondo.app.data.service.served_log import logged_row
 from tondo.app.errors import Conflict, NotFound, TondoError
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.operations import resources
 from tondo.app.operations.declaring import Operation, here
 from tondo.app.operations.permissions import refuse_without, without_names
+from tondo.app.projects import operations
+from tondo.app.resources import operations as resource_operations
 from tondo.app.runs.service.run_ids import allocate_run_id
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.naming import did_you_mean
@@ -92,7 +93,7 @@ def spec_of(platform: Platform, kind: str, name: str) -> Any:
 @pytest.fixture
 def platform() -> Platform:
     """Ann has applied the starter project."""
-    send(resources.apply, ANN, *starter("ann"))
+    send(operations.apply, ANN, *starter("ann"))
     return open_platform()
 
 
@@ -101,7 +102,7 @@ def test_a_hidden_name_gets_the_same_answer_as_an_unused_one(
     platform: Platform, spelling: str
 ) -> None:
     """This holds in paths and in references, also if two other projects use the name."""
-    send(resources.apply, BOB, *starter("bob"))
+    send(operations.apply, BOB, *starter("bob"))
     parts = [{"name": "a", "model": "carol.x"}]
     references = {
         "returns": lambda name: [
@@ -122,13 +123,15 @@ def test_a_hidden_name_gets_the_same_answer_as_an_unused_one(
     for name, referring in references.items():
         hidden = spelling.format(name)
         for first, second in zip(referring(hidden), referring(unused), strict=True):
-            expected = error_of(resources.plan, CAROL, second).replace(unused, hidden)
-            assert error_of(resources.plan, CAROL, first) == expected
+            expected = error_of(operations.plan, CAROL, second).replace(unused, hidden)
+            assert error_of(operations.plan, CAROL, first) == expected
     for each in starter("ann")[1:]:
         kind = getattr(each, "kind", type(each).__name__)
         hidden = spelling.format(each.name)
-        expected = error_of(resources.show, CAROL, kind=kind, name=unused).replace(unused, hidden)
-        assert error_of(resources.show, CAROL, kind=kind, name=hidden) == expected
+        expected = error_of(resource_operations.show, CAROL, kind=kind, name=unused).replace(
+            unused, hidden
+        )
+        assert error_of(resource_operations.show, CAROL, kind=kind, name=hidden) == expected
 
 
 def test_a_table_stream_layer_or_url_of_another_project_is_neither_shared_nor_blocked(
@@ -137,26 +140,28 @@ def test_a_table_stream_layer_or_url_of_another_project_is_neither_shared_nor_bl
     """Bob gets his own, and keeps them when an operator applies the same files."""
     metrics = [{"name": "bought", "table": "lake.orders", "per_unit": "any"}]
     experiment = {"model": "shop", "arms": ARMS, "layer": "checkout", "metrics": metrics}
-    send(resources.apply, ANN, make("Deployment", "second", {"family": "returns", "model": "shop"}))
+    send(
+        operations.apply, ANN, make("Deployment", "second", {"family": "returns", "model": "shop"})
+    )
     things = [
         make("Experiment", "test", experiment),
         source("purchases", "lake.orders", stream="orders"),
         make("ModelFamily", "shop", {"service": "bob.later"}),
         make("Deployment", "front", {"family": "shop"}),
     ]
-    send(resources.apply, BOB, *things)
+    send(operations.apply, BOB, *things)
     purchases = platform.library().source("purchases")
     assert (purchases.table, purchases.stream) == ("lake.bob.orders", "bob.orders")
     assert spec_of(platform, "Deployment", "front")["model"] == "bob.shop"
     stored = spec_of(platform, "Experiment", "test")
     assert (stored["layer"], stored["metrics"][0]["table"]) == ("bob.checkout", "lake.bob.orders")
-    again = send(resources.plan, here(), *things, project="bob")
+    again = send(operations.plan, here(), *things, project="bob")
     assert again["counts"]["unchanged"] == len(things)
 
 
 def test_an_operator_is_warned_before_two_projects_share_a_table(platform: Platform) -> None:
     """Each could then change the other's rows."""
-    plan = send(resources.plan, here(), source("purchases", "lake.orders"), project="bob")
+    plan = send(operations.plan, here(), source("purchases", "lake.orders"), project="bob")
     assert "shares the table lake.orders with project ann" in plan["warnings"][0]
 
 
@@ -164,20 +169,20 @@ def test_nobody_takes_a_name_with_the_prefix_of_another_project(platform: Platfo
     """Ann can still use it."""
     for who in (BOB, ANN):
         service = "risk" if who is ANN else "bob.risk"
-        send(resources.apply, who, make("ModelFamily", "ann.churn", {"service": service}))
+        send(operations.apply, who, make("ModelFamily", "ann.churn", {"service": service}))
     assert spec_of(platform, "ModelFamily", "ann.churn")["service"] == "risk"
     assert spec_of(platform, "ModelFamily", "bob.ann.churn")["service"] == "bob.risk"
     for name in ("ann.visitor", "ann/visitor"):
-        refused = error_of(resources.plan, BOB, Entity(name, key="id"))
+        refused = error_of(operations.plan, BOB, Entity(name, key="id"))
         assert 'Leave out the prefix: "visitor"' in refused
 
 
 def test_a_new_project_is_not_blocked_by_names_with_its_prefix(platform: Platform) -> None:
     """Bob took them before the project existed."""
-    send(resources.apply, BOB, Entity("carol.customer", key="id"))
-    send(resources.apply, CAROL, *starter("carol"))
+    send(operations.apply, BOB, Entity("carol.customer", key="id"))
+    send(operations.apply, CAROL, *starter("carol"))
     assert platform.library().view("carol.buying").entity.name == "carol__2.customer"
-    assert send(resources.plan, CAROL, *starter("carol"))["counts"]["create"] == 0
+    assert send(operations.plan, CAROL, *starter("carol"))["counts"]["create"] == 0
 
 
 def test_deleted_resources_keep_their_names_and_data_for_their_project(platform: Platform) -> None:
@@ -187,11 +192,11 @@ def test_deleted_resources_keep_their_names_and_data_for_their_project(platform:
         gallery.create(ModelVersion("returns", "0" * 64, "risk"))
     for each in reversed(starter("ann")[1:]):
         kind = getattr(each, "kind", type(each).__name__)
-        call(resources.delete, ANN, kind=kind, name=each.name)
-    created = send(resources.apply, BOB, *starter("bob"))["changes"]
+        call(resource_operations.delete, ANN, kind=kind, name=each.name)
+    created = send(operations.apply, BOB, *starter("bob"))["changes"]
     assert all(change["name"].startswith("bob") for change in created)
     assert platform.library().source("bob.orders").table == "lake.bob.orders"
-    send(resources.apply, ANN, *starter("ann"))
+    send(operations.apply, ANN, *starter("ann"))
     assert platform.library().source("orders").table == "lake.orders"
     assert spec_of(platform, "ModelFamily", "returns")["service"] == "risk"
 
@@ -211,44 +216,44 @@ def test_a_source_cannot_adopt_a_table_that_is_not_its_projects(
 ) -> None:
     """The refusal does not tell whether the table exists."""
     platform.lake().create(source_table(source("x", "lake.loaded_by_an_operator")))
-    refused = error_of(resources.apply, BOB, source("x", table))
+    refused = error_of(operations.apply, BOB, source("x", table))
     assert refused.startswith("Forbidden: Source/x refers to a table or resource outside")
 
 
 def test_plans_and_conflicts_do_not_name_who_uses_a_shared_view(platform: Platform) -> None:
     """Ann learns that another project is affected, but not which one, or how."""
-    send(resources.apply, ANN, make("Project", "ann", {"shared": ["browsing"]}))
+    send(operations.apply, ANN, make("Project", "ann", {"shared": ["browsing"]}))
     view = replace(BUYING, name="browsing")
-    send(resources.apply, ANN, view)
+    send(operations.apply, ANN, view)
     send(
-        resources.apply,
+        operations.apply,
         BOB,
         FeatureService("secret_service", ["ann/browsing:n"]),
         make("ModelFamily", "secret_model", {"service": "secret_service"}),
         make("Deployment", "secret_deployment", {"family": "secret_model"}),
     )
     quota = make("Quota", "small", {"given": "bob", "deployments": 0})
-    send(resources.apply, here(), quota, project="bob")
+    send(operations.apply, here(), quota, project="bob")
     wider = replace(view, features={"n": count(), "m": count()}, deprecated="old")
     answers = [
-        error_of(resources.apply, ANN, replace(view, features={"m": count()})),
-        error_of(resources.delete, ANN, kind="FeatureView", name="browsing"),
-        str(send(resources.diff, ANN, wider)),
-        str(send(resources.plan, ANN, wider)),
-        str(send(resources.apply, ANN, wider)),
-        str(call(resources.undo, ANN, kind="FeatureView", name="browsing", request={})),
+        error_of(operations.apply, ANN, replace(view, features={"m": count()})),
+        error_of(resource_operations.delete, ANN, kind="FeatureView", name="browsing"),
+        str(send(operations.diff, ANN, wider)),
+        str(send(operations.plan, ANN, wider)),
+        str(send(operations.apply, ANN, wider)),
+        str(call(operations.undo, ANN, kind="FeatureView", name="browsing", request={})),
     ]
     assert not [each for each in answers if "secret" in each or "bob" in each]
     assert "would break a resource in another project" in answers[0]
     assert "needed by a resource in another project" in answers[1]
     assert all("affects 3 resources in other projects" in each for each in answers[3:])
-    assert "secret_service" in str(send(resources.plan, here(), wider, project="ann"))
+    assert "secret_service" in str(send(operations.plan, here(), wider, project="ann"))
 
 
 def test_a_mistake_in_a_teams_own_resource_is_still_explained(platform: Platform) -> None:
     """Only errors about hidden resources lose their details."""
-    send(resources.apply, BOB, *starter("bob"))
-    refused = error_of(resources.plan, BOB, FeatureService("x", ["buying:typo"]))
+    send(operations.apply, BOB, *starter("bob"))
+    refused = error_of(operations.plan, BOB, FeatureService("x", ["buying:typo"]))
     assert "typo" in refused
 
 
@@ -292,7 +297,7 @@ def test_projects_never_block_or_overwrite_each_other(steps: list[tuple[str, str
 
 def test_a_run_id_cannot_replace_or_imitate_a_run_of_another_project(platform: Platform) -> None:
     """Free ids stay as they are."""
-    send(resources.apply, BOB, *starter("bob"))
+    send(operations.apply, BOB, *starter("bob"))
     with platform.catalog_writer("a test") as catalog:
         record(catalog, "nightly", {"model": "returns"}, run_status(SUCCEEDED, "done", 1, {}))
     ids = [

@@ -12,9 +12,9 @@ from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.names import Names, full_name, with_own_names
 from tondo.app.catalog.resources import make
 from tondo.app.control.service import apply_arguments
+from tondo.app.data.operations.features import read_values
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import open_platform
-from tondo.app.operations.data import read_values
 from tondo.app.projects.service.applying import change, load
 
 pytestmark = pytest.mark.usefixtures("no_plots")

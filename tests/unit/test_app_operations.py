@@ -12,10 +12,11 @@ from tests.conftest import Tondo
 from tondo.app.access.roles import Identity, Role
 from tondo.app.api.agents.tools import TOOLS
 from tondo.app.api.application import build_app
+from tondo.app.client.installation import Installation
+from tondo.app.data.operations import loading as loading_operations
 from tondo.app.installation.compose import open_platform
-from tondo.app.operations import data, transfer
+from tondo.app.operations import transfer
 from tondo.app.operations.declaring import Operation, is_body
-from tondo.app.surface.installation import Installation
 from tondo.features.errors import BadInput
 from tondo.serving.errors import Forbidden
 
@@ -163,5 +164,7 @@ def test_rows_go_only_into_tables_of_applied_sources(applied: Path) -> None:
     source = __import__("tondo").open().resource("Source", "payments")
     request = {"rows": ["paid.csv"], "definitions": [source]}
     with pytest.raises(Forbidden, match="needs the operator role"):
-        data.ingest.call(platform, who, source="payments", request=request, advance=print)
+        loading_operations.ingest.call(
+            platform, who, source="payments", request=request, advance=print
+        )
     assert "lake.payments" not in {table["table"] for table in __import__("tondo").open().tables()}

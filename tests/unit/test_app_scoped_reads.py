@@ -24,6 +24,7 @@ from tondo.app.api.project_metrics import visible_lines
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.kinds import KINDS
 from tondo.app.catalog.resources import make
+from tondo.app.data.operations import joins as join_operations
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.diagnostics.service import logs
 from tondo.app.diagnostics.service.project_status import findings, visible_rows
@@ -32,7 +33,6 @@ from tondo.app.installation.audit_log.record import put_on_record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.table_owners import TABLE_PROJECT
-from tondo.app.operations import data
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import SUBJECTS
@@ -204,7 +204,9 @@ def test_a_training_set_belongs_to_its_maker(
     def make_set(who: Identity, day: int) -> str:
         rows.write_text(f"card,event_time\na,2013-01-0{day}T00:00:00Z\n")
         request = {"features": "shop/spending:*", "rows": str(rows)}
-        return data.create_set.call(teams.platform, who, request=request, advance=print)["id"]
+        return join_operations.create_set.call(teams.platform, who, request=request, advance=print)[
+            "id"
+        ]
 
     def listed(who: str) -> set[str]:
         return {each["id"] for each in teams.get(who, "/sets")}
@@ -218,10 +220,10 @@ def test_a_training_set_belongs_to_its_maker(
     assert (listed(SHOP), listed(GARDEN)) == ({anns}, {bobs})
     assert teams.get(GARDEN, f"/sets/{bobs[:4]}")["id"] == bobs
     assert teams.ask(SHOP, f"/sets/{bobs}").status_code == 404
-    rebuilt = data.rebuild_set.call(teams.platform, bob, id=bobs, advance=print, out="")
+    rebuilt = join_operations.rebuild_set.call(teams.platform, bob, id=bobs, advance=print, out="")
     assert rebuilt["answer"] == "bit-equal"
     with pytest.raises(NotFound):
-        data.rebuild_set.call(teams.platform, ann, id=bobs, advance=print, out="")
+        join_operations.rebuild_set.call(teams.platform, ann, id=bobs, advance=print, out="")
 
 
 def test_gateway_costs_are_those_of_the_own_project(teams: TwoProjects) -> None:

@@ -10,6 +10,7 @@ import pytest
 from tests.alert_bench import AlertBench
 from tests.control_bench import FAMILY
 from tondo.app.access.roles import Identity, Role
+from tondo.app.alerts.operations import alerts
 from tondo.app.alerts.policy.findings import Alert
 from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.deployment_status import Candidate, Progress, Slot, Verdict
@@ -19,7 +20,6 @@ from tondo.app.deployments.policy.state_machine import outage_of
 from tondo.app.diagnostics.service import service_levels
 from tondo.app.diagnostics.service.status import _deployment
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.running import alerts
 from tondo.features.durations import HOUR, MINUTE
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.asgi_client import replies
-from tondo.app.runs.service.served_training import request_ids
+from tondo.app.data.service.served_log import request_ids
 from tondo.features.durations import HOUR
 from tondo.features.errors import Unavailable
 from tondo.serving.web import lines

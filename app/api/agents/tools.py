@@ -17,39 +17,16 @@ from typing import Any
 
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
-from tondo.app.operations import (
-    data,
-    diagnostics,
-    features,
-    gateway,
-    lake,
-    models,
-    overview,
-    people,
-    resources,
-    running,
-    trainings,
-    transfer,
-)
-from tondo.app.operations.declaring import Operation, checked, is_body, operations_in, sent_files
+from tondo.app.api.registry import all_operations
+from tondo.app.operations import transfer
+from tondo.app.operations.declaring import Operation, checked, is_body, sent_files
+from tondo.app.projects import operations as project_operations
 
 Run = Callable[..., Any]
 """Runs an operation with its arguments, for whoever the agent works for.
 
 One that takes long is begun, and returns the id of its ``work``.
 """
-_AREAS = {
-    "data": [data],
-    "features": [features],
-    "lake": [lake],
-    "models": [models],
-    "people": [people],
-    "resources": [resources],
-    "platform": [diagnostics, running, trainings],
-    "files": [transfer],
-    "llm": [gateway],
-    "overview": [overview],
-}
 _PLANNING = ("dry_run", "planned_at")
 """Fields that the two calls of a change set by themselves."""
 _ROWS = "rows"
@@ -152,9 +129,9 @@ class Tool:
 
     def _plan(self, run: Run, arguments: Mapping[str, Any]) -> dict[str, Any]:
         """What would change, for operations that can tell."""
-        if self.operation is resources.apply:
+        if self.operation is project_operations.apply:
             wanted = {n: v for n, v in arguments["wanted"].items() if n in ("resources", "whole")}
-            return dict(run(resources.plan, wanted=wanted))
+            return dict(run(project_operations.plan, wanted=wanted))
         trial = self._with_body(arguments, "dry_run", True)
         return {} if trial is None else {"trial": self._done(run, trial)}
 
@@ -175,9 +152,5 @@ class Tool:
         return None
 
 
-TOOLS = {
-    f"{area}_{each.name}": Tool(f"{area}_{each.name}", each)
-    for area, modules in _AREAS.items()
-    for module in modules
-    for each in operations_in(module)
-}
+_ALL = (Tool(f"{area.tool_prefix}_{each.name}", each) for area, each in all_operations())
+TOOLS = {tool.name: tool for tool in _ALL}

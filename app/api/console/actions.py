@@ -13,9 +13,9 @@ from tondo.app.api.callers import Callers
 from tondo.app.api.console.rendering import HOME, go, page
 from tondo.app.api.console.sessions import COOKIE, Sessions, refuse_other_sites
 from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.deployments import operations as deployment_operations
 from tondo.app.errors import TondoError
-from tondo.app.operations import models
-from tondo.app.operations import running as operations
+from tondo.app.models import operations as model_operations
 
 routes = Routes("Console")
 
@@ -69,17 +69,17 @@ def sign_out(request: Request) -> Response:
 @routes.add("POST", "/deployments/{deployment}", Role.OWNER)
 def order(platform: Installed, who: Caller, deployment: str, form: Form) -> RedirectResponse:
     """Gives an order to a rollout."""
-    order = operations.Order.model_validate(form)
-    operations.order_rollout(platform, who, deployment, order)
+    order = deployment_operations.Order.model_validate(form)
+    deployment_operations.order_rollout(platform, who, deployment, order)
     return go("deployments", deployment)
 
 
 @routes.add("POST", "/models/{reference}", Role.OWNER)
 def promote(platform: Installed, reference: str, form: Form) -> RedirectResponse:
     """Makes a version champion."""
-    version = models.show(platform, reference)
-    move = models.Move(version=version["version"], reason=form.get("reason", ""))
-    models.promote(platform, version["family"], "champion", move)
+    version = model_operations.show(platform, reference)
+    move = model_operations.Move(version=version["version"], reason=form.get("reason", ""))
+    model_operations.promote(platform, version["family"], "champion", move)
     return go("models", reference)
 
 

@@ -8,7 +8,6 @@ from fastapi import Request
 from fastapi.responses import HTMLResponse
 
 from tondo.app.access.roles import Identity, Role
-from tondo.app.api import features, observations
 from tondo.app.api.console.charts import over_time, panels
 from tondo.app.api.console.drift_table import course_of, drift_table
 from tondo.app.api.console.lineage_picture import picture_of
@@ -19,12 +18,16 @@ from tondo.app.api.recent_metrics import Line, RecentMetrics
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.catalog.documents import document_of
 from tondo.app.diagnostics.service.dashboards import known_metrics
+from tondo.app.discovery import routes as discovery_routes
+from tondo.app.erasure import routes as erasure_routes
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.gateway_home import LlmHome
-from tondo.app.operations import gateway
+from tondo.app.llm import operations as llm_operations
+from tondo.app.monitoring import routes as monitoring_routes
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data
+from tondo.app.streams import routes as stream_routes
 
 routes = Routes("Console")
 _PAGE = 50
@@ -42,14 +45,14 @@ def metrics(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
 @routes.add("GET", "/streams", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def streams(platform: Installed, who: Caller) -> HTMLResponse:
     """How every stream is doing."""
-    rows = [{**each, **_together(each)} for each in observations.list_streams(platform, who)]
+    rows = [{**each, **_together(each)} for each in stream_routes.list_streams(platform, who)]
     return page("streams", who, rows=rows)
 
 
 @routes.add("GET", "/streams/{source}", Role.VIEWER, response_class=HTMLResponse)
 def stream(request: Request, platform: Installed, who: Caller, source: str) -> HTMLResponse:
     """One stream: its partitions, and what was set aside."""
-    found = observations.stream(platform, source)
+    found = stream_routes.stream(platform, source)
     recent: RecentMetrics = request.app.state.metrics
     drawn = [
         over_time(
@@ -69,7 +72,7 @@ def drift(platform: Installed, who: Caller, after: str = "") -> HTMLResponse:
     """Monitors with their latest result."""
     stored, following = page_of(platform, who, "Monitor", limit=_PAGE, after=after)
     rows = [
-        {**each, "course": course_of(observations.drift(platform, each["metadata"]["name"]))}
+        {**each, "course": course_of(monitoring_routes.drift(platform, each["metadata"]["name"]))}
         for each in map(document_of, stored)
     ]
     return page("drift", who, rows=rows, next=following)
@@ -80,7 +83,7 @@ def monitor(platform: Installed, who: Caller, monitor: str, segment: str = "") -
     """What one monitor found: each feature and the score, by segment and over time."""
     with platform.catalog() as catalog:
         about = document_of(catalog.get("Monitor", monitor))
-    found = observations.drift(platform, monitor)
+    found = monitoring_routes.drift(platform, monitor)
     return page("monitor", who, **about, **drift_table(found, segment))
 
 
@@ -92,21 +95,24 @@ def llm(request: Request, platform: Installed, who: Caller) -> HTMLResponse:
         return page("llm", who, models=[])
     from tondo.app.llm.service.assembly import describe, load_config  # needs the extra llm
 
-    models, spend = describe(load_config(config)), gateway.spend(platform, who, unlimited=True)
-    used = gateway.costs(platform, who)
+    models, spend = (
+        describe(load_config(config)),
+        llm_operations.spend(platform, who, unlimited=True),
+    )
+    used = llm_operations.costs(platform, who)
     return page("llm", who, models=models, spend=spend, used=used, charts=charts)
 
 
 @routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def erasures(platform: Installed, who: Caller) -> HTMLResponse:
     """All erasures, the latest first."""
-    return page("erasures", who, rows=observations.erasures(platform, who))
+    return page("erasures", who, rows=erasure_routes.erasures(platform, who))
 
 
 @routes.add("GET", "/erasures/{erasure}", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def proof(platform: Installed, who: Caller, erasure: str) -> HTMLResponse:
     """The proof of an erasure."""
-    for each in observations.erasures(platform, who):
+    for each in erasure_routes.erasures(platform, who):
         if each["erasure"] == erasure:
             return page("proof", who, proof=each)
     raise NotFound(f"erasure {erasure!r} not found", "Choose one from the list.")
@@ -115,7 +121,7 @@ def proof(platform: Installed, who: Caller, erasure: str) -> HTMLResponse:
 @routes.add("GET", "/lineage", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
 def lineage(platform: Installed, who: Caller, of: str) -> HTMLResponse:
     """What a thing is made of, and who would notice a change."""
-    found = features.lineage(platform, who, of)
+    found = discovery_routes.lineage(platform, who, of)
     return page("lineage", who, **found, picture=picture_of(found))
 
 

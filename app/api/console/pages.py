@@ -11,8 +11,6 @@ from fastapi import Query, Request
 from fastapi.responses import FileResponse, HTMLResponse
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.api import features as feature_routes
-from tondo.app.api import observations
 from tondo.app.api.console.charts import merged, over_time
 from tondo.app.api.console.deployment_charts import course_of
 from tondo.app.api.console.lineage_picture import picture_of
@@ -27,21 +25,24 @@ from tondo.app.catalog.history import history_of
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.specs import CHAMPION, DeploymentSpec
 from tondo.app.control.warnings.replacement import replacement_warning
+from tondo.app.deployments import operations as deployment_operations
 from tondo.app.deployments.policy.serving_health import with_unhealthy
+from tondo.app.diagnostics.operations.overview import needed
 from tondo.app.diagnostics.service.service_levels import ModelLevels, measured, unhealthy
+from tondo.app.discovery import operations as discovery_operations
+from tondo.app.discovery import routes as discovery_routes
 from tondo.app.errors import BadInput, NotFound, TondoError
+from tondo.app.experiments import operations as experiment_operations
 from tondo.app.experiments.service.page import report_page
 from tondo.app.installation.compose import Platform
+from tondo.app.models import operations as model_operations
 from tondo.app.models.service.versions import on_record
-from tondo.app.operations import features as feature_operations
-from tondo.app.operations import models as model_routes
-from tondo.app.operations import running as operations
+from tondo.app.monitoring import routes as monitoring_routes
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.overview import needed
 from tondo.app.operations.permissions import Data, seen
-from tondo.app.operations.resources import own_events
 from tondo.app.operations.subjects import families_in, family_home, homes_in
-from tondo.app.operations.trainings import list_runs
+from tondo.app.resources.operations import own_events
+from tondo.app.runs.operations import list_runs
 from tondo.app.slo.policy.service_levels import RECENT, percent
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.streams.service.overview import dead_letters
@@ -113,7 +114,7 @@ def deployment(platform: Installed, who: Caller, deployment: str) -> HTMLRespons
         stored = catalog.get("Deployment", deployment)
         events = own_events(who, history_of(catalog, "Deployment", deployment))
     spec, name = DeploymentSpec.model_validate(stored.resource.spec), stored.resource.name
-    rollout = operations.rollout(platform, who, deployment)
+    rollout = deployment_operations.rollout(platform, who, deployment)
     versions = {rollout["current"], rollout["candidate"]} - {None}
     return page(
         "deployment",
@@ -133,7 +134,7 @@ def models(platform: Installed, who: Caller, find: str = "", after: str = "") ->
     """Model versions, by conditions such as ``auc>0.7``."""
     rows, problem = list[Data](), ""
     try:
-        rows = model_routes.search(platform, who, find.split(), "", after, _PAGE + 1)
+        rows = model_operations.search(platform, who, find.split(), "", after, _PAGE + 1)
     except (BadInput, NotFound) as error:
         problem = str(error.what)
     rows, more = rows[:_PAGE], rows[_PAGE:]
@@ -150,8 +151,8 @@ def model(platform: Installed, who: Caller, reference: str) -> HTMLResponse:
     against = "" if CHAMPION in version["aliases"] else _champion(platform, family)
     with platform.gallery() as gallery:
         warning = replacement_warning(*(find_version(gallery, n) for n in (name, against or name)))
-    line = model_routes.lineage(platform, name)
-    metrics = model_routes.compare(platform, against or name, name)
+    line = model_operations.lineage(platform, name)
+    metrics = model_operations.compare(platform, against or name, name)
     whole = [m for m in metrics if m["metric"].startswith("test.") and "=" not in m["metric"]]
     return page(
         "model",
@@ -176,7 +177,7 @@ def features(
     offset: Annotated[int, Query(ge=0, le=10**9)] = 0,
 ) -> HTMLResponse:
     """Features, by words."""
-    found = feature_operations.search_features(platform, who, text, offset=offset, limit=_PAGE)
+    found = discovery_operations.search_features(platform, who, text, offset=offset, limit=_PAGE)
     end = offset + _PAGE
     following = end if found["total"] > end else 0
     about = {"rows": found["features"], "total": found["total"], "text": text}
@@ -186,9 +187,9 @@ def features(
 @routes.add("GET", "/features/{view}", Role.VIEWER, response_class=HTMLResponse)
 def feature(platform: Installed, who: Caller, view: str) -> HTMLResponse:
     """One feature view: meanings, distributions, lineage, and who would notice a change."""
-    found = {"statistics": None, "entity": None, **feature_routes.show_view(platform, who, view)}
+    found = {"statistics": None, "entity": None, **discovery_routes.show_view(platform, who, view)}
     measured = (found["statistics"] or {}).get("features", ())
-    line = feature_routes.lineage(platform, who, f"feature/{view}:*")
+    line = discovery_routes.lineage(platform, who, f"feature/{view}:*")
     about = {"measured": {each["feature"]: each for each in measured}, "of": line["of"]}
     about["reasons"] = _set_aside(platform, who, (found.get("source") or {}).get("name", ""))
     return page("feature", who, **found, **about, picture=picture_of(line))
@@ -229,7 +230,7 @@ def automation(platform: Installed, who: Caller, after: str = "") -> HTMLRespons
 @routes.add("GET", "/experiments/{experiment}", Role.VIEWER, response_class=HTMLResponse)
 def experiment(platform: Installed, experiment: str) -> HTMLResponse:
     """The report of an experiment, with charts."""
-    return HTMLResponse(report_page(operations.experiment_report(platform, experiment)))
+    return HTMLResponse(report_page(experiment_operations.experiment_report(platform, experiment)))
 
 
 @routes.add("GET", "/predictions", Role.VIEWER, Scope.CHOSEN, response_class=HTMLResponse)
@@ -250,15 +251,15 @@ def prediction(
         model = model or next(iter(models), "")
         if model:
             seen(who, platform, {"family": model})
-        rows = observations.latest_predictions(platform, model, _PAGE) if model else []
+        rows = monitoring_routes.latest_predictions(platform, model, _PAGE) if model else []
         return page("prediction", who, id="", models=models, model=model, rows=rows)
     id, record, found, problem, doubt = id.strip(), None, None, "", ""
     try:
-        record = observations.prediction_record(platform, who, id, recompute) if id else None
+        record = monitoring_routes.prediction_record(platform, who, id, recompute) if id else None
     except TondoError as error:
         problem = error.what
     try:
-        found = operations.explain_prediction(platform, who, id, of) if record else None
+        found = deployment_operations.explain_prediction(platform, who, id, of) if record else None
     except TondoError as error:
         doubt = error.what
     about = {"id": id, "record": record, "found": found, "problem": problem, "doubt": doubt}
@@ -324,7 +325,9 @@ def _strain(level: ModelLevels) -> tuple[bool, float, int]:
 
 def _champion(platform: Platform, family: str) -> str:
     """The champion of a family as ``FAMILY:VERSION``; empty if it has none."""
-    moves = [move for move in model_routes.aliases(platform, family) if move["alias"] == CHAMPION]
+    moves = [
+        move for move in model_operations.aliases(platform, family) if move["alias"] == CHAMPION
+    ]
     return f"{family}:{moves[-1]['to']}" if moves and moves[-1]["to"] else ""
 
 

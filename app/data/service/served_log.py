@@ -12,7 +12,6 @@ import pyarrow.compute as pc
 
 from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.errors import NotFound
-from tondo.app.runs.service.served_training import request_ids
 from tondo.features.dtypes import to_arrow
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
@@ -230,3 +229,10 @@ def logged_row(lake: Lake, request: str, is_visible: FamilyFilter | None = None)
         "Use the request_id of an answer. It is in the log after some seconds, unless log_rate in "
         "the settings leaves it out, the client supplied the features, or a constant answered.",
     )
+
+
+def request_ids(rows: pa.Table) -> pa.ChunkedArray:
+    """The ids of logged rows: ``id`` for a request's first row, then ``id/1`` and so on."""
+    ids, number = rows.column("request_id"), rows.column("row")
+    numbered = pc.binary_join_element_wise(ids, number.cast(pa.string()), "/")
+    return pc.if_else(pc.equal(number, 0), ids, numbered)

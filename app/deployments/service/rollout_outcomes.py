@@ -10,13 +10,13 @@ import orjson
 
 from tondo.app.catalog.deployment_status import progress_of
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
+from tondo.app.data.service.served_log import request_ids
 from tondo.app.deployments.policy.rollout import errors_are_larger
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.service.live_quality import Period, known_outcomes, logs_of
 from tondo.app.runs.service.model_files import model_file, own_model
-from tondo.app.runs.service.served_training import request_ids
 from tondo.features.durations import DAY
 from tondo.features.plan import resolve
 from tondo.training.package.arrays import Floats

@@ -9,10 +9,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.app.data.service.served_log import spine_of
+from tondo.app.data.service.served_log import request_ids, spine_of
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Ints
-from tondo.app.runs.service.served_training import request_ids
 from tondo.features.dtypes import to_arrow
 from tondo.features.naming import did_you_mean
 from tondo.features.plan import ServicePlan

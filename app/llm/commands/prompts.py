@@ -188,8 +188,8 @@ def batch(
 
 def _template(reference: str) -> PromptTemplate:
     from tondo.app.errors import usage
+    from tondo.app.llm.operations import prompt_in
     from tondo.app.operations import declaring
-    from tondo.app.operations.gateway import prompt_in
 
     with usage():
         return prompt_in(platform(), declaring.here(), reference)

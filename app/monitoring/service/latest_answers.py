@@ -9,8 +9,7 @@ import orjson
 import pyarrow as pa
 
 from tondo.app.data.service.prediction_table import tables_of
-from tondo.app.data.service.served_log import ANSWERED
-from tondo.app.runs.service.served_training import request_ids
+from tondo.app.data.service.served_log import ANSWERED, request_ids
 from tondo.app.times import written
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.upkeep import KeptLake, Span

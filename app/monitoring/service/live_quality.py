@@ -19,11 +19,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.app.data.service.prediction_table import tables_of
-from tondo.app.data.service.served_log import package_behind, spine_of
+from tondo.app.data.service.served_log import package_behind, request_ids, spine_of
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
-from tondo.app.runs.service.served_training import request_ids
 from tondo.app.times import written
 from tondo.features.offline.join import local_join
 from tondo.features.offline.labels import Label, label_plan

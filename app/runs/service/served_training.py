@@ -14,7 +14,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.app.data.service.served_log import ANSWERED, Version, answered_by, plan_behind
+from tondo.app.data.service.served_log import (
+    ANSWERED,
+    Version,
+    answered_by,
+    plan_behind,
+    request_ids,
+)
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.features.fingerprint import covers
@@ -97,13 +103,6 @@ def _logged(lake: Lake, name: str, plan: ServicePlan, versions: Collection[Versi
     served = {SERVED_AT: rows.column("at"), SERVED_BY: rows.column("version")}
     features = {column: rows.column(column) for column in outputs}
     return pa.table({"id": request_ids(rows), **served, **features})
-
-
-def request_ids(rows: pa.Table) -> pa.ChunkedArray:
-    """The ids of logged rows: ``id`` for a request's first row, then ``id/1`` and so on."""
-    ids, number = rows.column("request_id"), rows.column("row")
-    numbered = pc.binary_join_element_wise(ids, number.cast(pa.string()), "/")
-    return pc.if_else(pc.equal(number, 0), ids, numbered)
 
 
 def _joined(spine: pa.Table, by: str, logged: pa.Table) -> pa.Table:

@@ -1,0 +1,32 @@
+"""The Python API for alerts."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tondo.app.client.arguments import Length, length_text
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result
+from tondo.features.lazy import lazy_module
+
+if TYPE_CHECKING:
+    from tondo.app.alerts import operations
+else:
+    operations = lazy_module("tondo.app.alerts.operations")
+
+
+class AlertMethods(Calls):
+    """The methods of ``Store`` and ``Remote`` for alerts."""
+
+    def alerts(self) -> Listing:
+        """The alerts of the last 30 days, the latest first."""
+        return Listing(self._do(operations.alerts))
+
+    def silence(self, resource: str, length: Length, reason: str = "") -> Result:
+        """Delivers no alerts of ``Kind/name`` for a time such as ``2h``; ``0s`` ends that."""
+        request = {"resource": resource, "for": length_text(length), "reason": reason}
+        return Result(self._do(operations.silence, request=request))
+
+    def test_alerts(self) -> None:
+        """Sends a test alert to all receivers."""
+        self._do(operations.test_alerts)

@@ -1,0 +1,78 @@
+"""Operations that list, silence and test alerts."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.hints import hint_for
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.alerts.service.alerting import list_alerts, silence_alerts
+from tondo.app.alerts.service.delivery import send_test
+from tondo.app.alerts.service.owners import former_projects
+from tondo.app.alerts.service.unchecked import outage_rows, unchecked_rows
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.platform_parts import PARTS
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
+from tondo.app.operations.subjects import home_of, homes_in
+from tondo.app.times import read_length
+
+
+class Silence(BaseModel):
+    """A resource whose alerts are not delivered for a time, such as ``2h``."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    resource: Annotated[str, Field(pattern="^[^/]+(/[^/]+){1,2}$")]
+    length: Annotated[str, Field(alias="for")]
+    reason: str = ""
+
+
+@operation("POST", "/alerts/test", Role.OPERATOR, noted="Platform")
+def test_alerts(platform: Platform) -> Data:
+    """Sends an alert and its end to all receivers now, to see whether they arrive."""
+    send_test(platform)
+    return {"sent": True}
+
+
+@operation("GET", "/alerts", Role.VIEWER, Scope.CHOSEN)
+def alerts(platform: Platform, who: Identity) -> list[Data]:
+    """The alerts of the last 30 days, the latest first."""
+    home, recorded = homes_in(platform), list_alerts(platform)
+
+    def may_see(address: str) -> bool:
+        return who.may(Role.VIEWER, home(address))
+
+    with platform.catalog() as catalog:
+        former = {row["id"]: former_projects(catalog, row) for row in recorded}
+
+    def projects(row: Data) -> list[str]:
+        return former.get(row["id"]) or [home(row["resource"])]
+
+    rows = [
+        *unchecked_rows(platform, may_see),
+        *outage_rows(recorded, may_see),
+        *(row for row in recorded if all(who.may(Role.VIEWER, p) for p in projects(row))),
+    ]
+    return [{**row, "hint": hint_for(who, row["hint"], projects(row)[0])} for row in rows]
+
+
+@operation("POST", "/silences", Role.OWNER, Scope.CHOSEN)
+def silence(platform: Platform, who: Identity, request: Silence) -> Data:
+    """Delivers no alerts of a resource, or of a part of the platform, for a time."""
+    address = request.resource
+    if address in PARTS:
+        refuse_without(who, Role.OPERATOR, EVERYWHERE)
+    else:
+        kind, _, text = address.partition("/")
+        name = of_caller(platform, who).called(kind_of(kind), text)
+        seen(who, platform, {"kind": kind, "name": name})
+        with platform.catalog() as catalog:
+            resource = catalog.get(kind_of(kind), name).resource
+        refuse_without(who, Role.OWNER, home_of(resource, {}))
+        address = resource.address
+    until = silence_alerts(platform, address, read_length(request.length), request.reason)
+    return {"resource": address, "until": until}

@@ -1,0 +1,31 @@
+"""The route for the platform's recent metrics."""
+
+from __future__ import annotations
+
+from fastapi import Request
+
+from tondo.app.access.roles import Role
+from tondo.app.api.project_metrics import visible_lines
+from tondo.app.api.recent_metrics import RecentMetrics
+from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.operations.declaring import Scope
+from tondo.app.operations.permissions import Data
+from tondo.app.times import written
+
+routes = Routes("Observations")
+
+
+@routes.add("GET", "/metrics", Role.VIEWER, Scope.CHOSEN)
+def metrics(request: Request, platform: Installed, who: Caller) -> Data:
+    """The platform's metrics of the last three hours, in steps of a minute.
+
+    Members get those of their streams, and their gateway costs.
+    """
+    recent: RecentMetrics = request.app.state.metrics
+    return {
+        name: [
+            {"labels": line.labels, "points": [(written(at), value) for at, value in line.points]}
+            for line in lines
+        ]
+        for name, lines in visible_lines(recent, platform, who, recent.names).items()
+    }

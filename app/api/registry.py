@@ -1,0 +1,66 @@
+"""Collects the operations of all subjects for the control API and for agents."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tondo.app.operations.declaring import Operation, operations_in
+
+
+@dataclass(frozen=True, slots=True)
+class Area:
+    """The OpenAPI tag of an operation, and the prefix of its tool's name. Both are public API."""
+
+    tag: str
+    tool_prefix: str
+
+
+_DATA = Area("Data", "data")
+_LAKE = Area("Data", "lake")
+_MODELS = Area("Models", "models")
+_PEOPLE = Area("Administration", "people")
+_PLATFORM = Area("Operations", "platform")
+_RESOURCES = Area("Resources", "resources")
+
+_MODULES = {
+    "resources.operations": _RESOURCES,
+    "projects.operations": _RESOURCES,
+    "discovery.operations": Area("Features", "features"),
+    "data.operations": _DATA,
+    "streams.operations": _DATA,
+    "operations.transfer": Area("Data", "files"),
+    "models.operations": _MODELS,
+    "diagnostics.operations": _PLATFORM,
+    "deployments.operations": _PLATFORM,
+    "experiments.operations": _PLATFORM,
+    "monitoring.operations": _PLATFORM,
+    "alerts.operations": _PLATFORM,
+    "runs.operations": _PLATFORM,
+    "automation.operations": _PLATFORM,
+    "llm.operations": Area("GenAI Gateway", "llm"),
+    "audit.operations": _PEOPLE,
+    "keys.operations": _PEOPLE,
+}
+"""The modules of ``tondo.app`` that declare operations, in the order of the OpenAPI document."""
+
+_OVERRIDES = {
+    "GET /health": _MODELS,
+    "GET /home": Area("Operations", "overview"),
+    "GET /sets": _LAKE,
+    "GET /sets/{id}": _LAKE,
+    "GET /tables": _LAKE,
+    "GET /tables/{table}/history": _LAKE,
+    "POST /tables/maintenance": _LAKE,
+    "POST /tables/publication": _LAKE,
+    "POST /services/{service}/check": _DATA,
+}
+"""Operations that were released in a different area than the rest of their module."""
+
+
+def all_operations() -> list[tuple[Area, Operation]]:
+    """Every operation, with its area."""
+    return [
+        (_OVERRIDES.get(f"{operation.method} {operation.path}", area), operation)
+        for module, area in _MODULES.items()
+        for operation in operations_in(f"tondo.app.{module}")
+    ]

@@ -1,0 +1,58 @@
+"""The route that follows the audit log by long polling."""
+
+from __future__ import annotations
+
+import asyncio
+from time import monotonic
+from typing import Annotated
+
+from fastapi import Query
+from fastapi.concurrency import run_in_threadpool
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.audit.service.log import START, changes_since
+from tondo.app.installation.audit_log.entries import ACCESS, REFUSED
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.audit_entries import as_seen_by
+from tondo.app.operations.declaring import Scope
+from tondo.app.operations.permissions import Data, visible
+from tondo.app.operations.subjects import homes_in
+
+routes = Routes("Administration")
+_POLL_S = 0.5
+
+
+@routes.add("GET", "/changes", Role.VIEWER, Scope.CHOSEN)
+async def changes(
+    platform: Installed,
+    who: Caller,
+    since: Annotated[str, Query(description="A token, `start` or `now`.")] = START,
+    limit: Annotated[int, Query(ge=1, le=10_000)] = 1_000,
+    wait: Annotated[float, Query(ge=0, le=60, description="Seconds to wait for a change.")] = 0,
+) -> Data:
+    """The changes after a token, and the token to continue from."""
+    over = monotonic() + wait
+    while True:
+        found = await run_in_threadpool(_changes, platform, who, since, limit)
+        if found["changes"] or monotonic() >= over:
+            return found
+        since = found["next"]
+        await asyncio.sleep(_POLL_S)
+
+
+def _changes(platform: Platform, who: Identity, since: str, limit: int) -> Data:
+    """The changes that the caller may see; those of what is gone are for viewers of everything."""
+    found = changes_since(platform, since, limit)
+    if not who.may(Role.OPERATOR, EVERYWHERE):
+        found["changes"] = [row for row in found["changes"] if not _is_refusal(row)]
+    if not found["changes"] or who.may(Role.VIEWER, EVERYWHERE):
+        return found
+    home = homes_in(platform)
+    rows = visible(found["changes"], who, lambda row: home(row["subject"]))
+    return {**found, "changes": [as_seen_by(who, row) for row in rows]}
+
+
+def _is_refusal(row: Data) -> bool:
+    """Whether a row is about a request that was turned away, which may name any project."""
+    return bool(row["outcome"] == REFUSED or row["subject"].startswith(f"{ACCESS}/"))

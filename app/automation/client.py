@@ -1,0 +1,23 @@
+"""The Python API for schedules."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Result
+from tondo.features.lazy import lazy_module
+
+if TYPE_CHECKING:
+    from tondo.app.automation import operations
+else:
+    operations = lazy_module("tondo.app.automation.operations")
+
+
+class AutomationMethods(Calls):
+    """The methods of ``Store`` and ``Remote`` for schedules."""
+
+    def backfill(self, schedule: str, span: str, *, dry_run: bool = False) -> Result:
+        """Trains for past times of a schedule, one after the other; ``span`` is FROM/UNTIL."""
+        request, title = {"span": span, "dryRun": dry_run}, f"backfill {schedule}"
+        return Result(self._work(operations.backfill, title, schedule=schedule, request=request))

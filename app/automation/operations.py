@@ -1,0 +1,34 @@
+"""Operations on schedules."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import Role
+from tondo.app.automation.service.backfill import plan_backfill
+from tondo.app.errors import usage
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import Advance, operation
+from tondo.app.operations.permissions import Data
+from tondo.app.times import read_span, written
+
+
+class Backfill(BaseModel):
+    """The times of a schedule to train for: a UTC day, or FROM/UNTIL."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    span: str
+    dry_run: Annotated[bool, Field(alias="dryRun", description="Only show the times.")] = True
+
+
+@operation("POST", "/schedules/{schedule}/backfill", Role.OWNER)
+def backfill(platform: Platform, schedule: str, request: Backfill, advance: Advance) -> Data:
+    """Trains for past times of a schedule, one after the other."""
+    with usage():
+        planned = plan_backfill(platform, schedule, read_span(request.span))
+    times = [written(moment) for moment in planned.times]
+    runs = [] if request.dry_run else [planned.train(moment, advance) for moment in planned.times]
+    return {"family": planned.spec.family, "times": times, "runs": runs}

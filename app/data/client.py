@@ -1,0 +1,280 @@
+"""The Python API for feature data, training sets and the lake."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Unpack
+
+from tondo.app.client.arguments import (
+    Length,
+    Moment,
+    Rows,
+    Span,
+    Written,
+    joined,
+    json_row,
+    length_text,
+    span_text,
+    split_written,
+    time_text,
+)
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result, has_notes
+from tondo.app.data.service.load_remarks import rejection_remarks
+from tondo.app.errors import BadInput
+from tondo.features.lazy import lazy_module
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from tondo.app.data.operations import features as feature_operations
+    from tondo.app.data.operations import joins as join_operations
+    from tondo.app.data.operations import lake as lake_operations
+    from tondo.app.data.operations import loading as loading_operations
+else:
+    loading_operations = lazy_module("tondo.app.data.operations.loading")
+    join_operations = lazy_module("tondo.app.data.operations.joins")
+    feature_operations = lazy_module("tondo.app.data.operations.features")
+    lake_operations = lazy_module("tondo.app.data.operations.lake")
+
+
+class DataMethods(Calls):
+    """The methods of ``Store`` and ``Remote`` for feature data, training sets and the lake."""
+
+    def preview(
+        self,
+        rows: Any,
+        source: str | None = None,
+        *,
+        limit: int = 3,
+        project: str | Path | None = None,
+        **written: Unpack[Written],
+    ) -> Result:
+        """Shows how rows or a file would be read, for a source or with a suggested schema."""
+        request: dict[str, Any] = {"source": source, "limit": limit, "written": written}
+        request["definitions"] = self._definitions(project)
+        return Result(
+            self._work(loading_operations.preview, "preview", files={"rows": rows}, request=request)
+        )
+
+    def ingest(
+        self,
+        source: str,
+        rows: Any,
+        *,
+        stream: bool = False,
+        again: bool = False,
+        replace: Span | None = None,
+        sync: bool = False,
+        project: str | Path | None = None,
+        **written: Unpack[Written],
+    ) -> Result:
+        """Puts rows into a source's lake table, or through its event log with ``stream``.
+
+        Rows that were ingested before are skipped, unless ``again`` is set. ``replace`` is a range
+        of event time (a UTC day, FROM/UNTIL as text or a pair, or ``all``) whose rows the new ones
+        replace. With ``sync``, the rows are all files of the source, as in ``tondo deploy``: edited
+        ones add only their new rows, and raise Conflict if they have corrections. The other options
+        say how the rows are written, such as ``times="Europe/Berlin"``.
+        """
+        from tondo.app.client.arrow_tables import load_readable
+
+        request: dict[str, Any] = {"stream": stream, "again": again, "replace": span_text(replace)}
+        request |= {"written": written, "definitions": self._definitions(project)}
+        if sync:
+            paths = rows if isinstance(rows, list | tuple) else [rows]
+            request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
+        work = partial(self._work, loading_operations.ingest, f"ingest {source}", source=source)
+        done = load_readable(rows, lambda some: work(files={"rows": some}, request=request))
+        if has_notes.get():  # a command prints these counts in its summary
+            return Result(done)
+        return Result({**done, "remarks": [*done.get("remarks", ()), *rejection_remarks(done)]})
+
+    def join(
+        self,
+        rows: Any,
+        features: str | Iterable[str],
+        *,
+        time: str = "event_time",
+        inclusive: bool = False,
+        label: str | None = None,
+        within: Length | None = None,
+        label_on: str | Iterable[str] = (),
+        as_of: Moment | None = None,
+        **more: Unpack[Rows],
+    ) -> pa.Table:
+        """Joins each row with the features as of its ``time``; rows keep their order.
+
+        ``features`` is a service, or ``view:feature`` and ``view:*`` references; each gives a
+        column ``view__feature``. ``label`` (``source:column``) adds the first later value that
+        became known ``within`` that time (default: a week), matched on the columns ``label_on``
+        (default: the entity keys); with ``label_id``, it adds the newest value of that id.
+        ``as_of`` reads the lake as it was at that time. The other options say how the
+        rows are written, such as ``times="Europe/Berlin"``.
+
+        Rows keep their order and their other columns. An unnamed pandas index is dropped.
+        """
+        from tondo.app.client.arrow_tables import with_added_columns
+
+        options: dict[str, Any] = {
+            "time": time,
+            "inclusive": inclusive,
+            "label": label,
+            "within": within,
+        }
+        options |= {"label_on": label_on, "as_of": as_of, **more}
+        with self._scratch() as folder:
+            return with_added_columns(
+                rows,
+                folder / "joined.arrow",
+                lambda some, out: self.write_join(some, features, out, **options),
+                may_drop_rows=more.get("unlabelled") == "drop",
+            )
+
+    def write_join(
+        self, rows: Any, features: str | Iterable[str], out: str | Path, **options: Any
+    ) -> Result:
+        """Joins rows as ``join`` does, and writes them to a file.
+
+        Without ``rows``, these are all entities ``since`` a time and ``until`` another, once or
+        ``every`` so often.
+        """
+        request = self._rows(features, **options)
+        return Result(
+            self._work(join_operations.join, "join", files={"rows": rows}, out=out, request=request)
+        )
+
+    def materialize(self, view: str, until: Moment | None = None) -> Result:
+        """Loads a view's history into the online store: the rows available before ``until``."""
+        request, title = {"until": time_text(until)}, f"materialize {view}"
+        return Result(self._work(feature_operations.materialize, title, view=view, request=request))
+
+    def get(
+        self,
+        service: str | Iterable[str],
+        keys: Mapping[str, Any],
+        *,
+        request: Mapping[str, Any] | None = None,
+        at: Moment | None = None,
+        explain: bool = False,
+        text: bool = False,
+    ) -> Result:
+        """Reads the online features of one entity: ``values`` and their ``states``.
+
+        With ``text``, keys and request fields are converted from text.
+        """
+        query: dict[str, Any] = {"features": joined(service), "keys": json_row("keys", keys)}
+        query |= {"request": json_row("request", request), "at": time_text(at)}
+        query |= {"explain": explain, "text": text}
+        return Result(self._do(feature_operations.read_values, request=query))
+
+    def stats(
+        self,
+        view: str,
+        *,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        rows: int = 50_000,
+    ) -> Result:
+        """Computes statistics of a view's features from a sample of at most ``rows`` events."""
+        request = {"from": time_text(since), "until": time_text(until), "rows": rows}
+        title = f"statistics of {view}"
+        return Result(
+            self._work(feature_operations.compute_statistics, title, view=view, request=request)
+        )
+
+    def snapshot(self) -> Listing:
+        """Saves the features of tier 1 models, for outages of the online store."""
+        return Listing(self._work(feature_operations.take_snapshot, "snapshot"))
+
+    def _rows(
+        self,
+        features: str | Iterable[str],
+        *,
+        within: Length | None = None,
+        label_on: str | Iterable[str] = (),
+        as_of: Moment | None = None,
+        since: Moment | None = None,
+        until: Moment | None = None,
+        every: Length | None = None,
+        label_id: str = "",
+        project: str | Path | None = None,
+        **more: Any,
+    ) -> dict[str, Any]:
+        """The request to join rows; ``more`` has fields of it, and how the rows are written."""
+        request = {"features": joined(features), **split_written(more)}
+        request |= {"within": length_text(within), "labelOn": joined(label_on) or None}
+        request |= {"labelId": label_id or None, "asOf": time_text(as_of)}
+        request |= {"from": time_text(since), "until": time_text(until)}
+        return {**request, "every": length_text(every), "definitions": self._definitions(project)}
+
+    def offline_views(self, service: str) -> list[str]:
+        """The views of a service that are not in the online store."""
+        return list(self._do(feature_operations.offline_views, service=service))
+
+    def sets(self) -> Listing:
+        """Every training set, newest first."""
+        return Listing(self._do(join_operations.list_sets))
+
+    def training_set(self, id: str) -> Result:
+        """What a training set was made from, and where it is."""
+        return Result(self._do(join_operations.show_set, id=id))
+
+    def make_set(
+        self,
+        rows: Any,
+        features: str | Iterable[str],
+        *,
+        splits: Mapping[str, tuple[Moment | None, Moment | None]] | None = None,
+        shares: Mapping[str, float] | None = None,
+        **options: Any,
+    ) -> Result:
+        """Joins rows as ``write_join`` does into a stored training set; returns its record.
+
+        ``splits`` maps names to periods ``(from, until)``, ``shares`` to percentages of entities.
+        """
+        if splits is not None and not (
+            isinstance(splits, Mapping) and all(map(_is_period, splits.values()))
+        ):
+            hint = "Write splits={'train': (None, moment), 'test': (moment, None)}."
+            raise BadInput(f"splits={splits!r} does not map names to periods", hint)
+        periods = {
+            name: f"{time_text(start) or ''}..{time_text(end) or ''}"
+            for name, (start, end) in (splits or {}).items()
+        }
+        request = self._rows(features, **options) | {"splits": periods, "shares": shares or {}}
+        return Result(
+            self._work(join_operations.create_set, "join", files={"rows": rows}, request=request)
+        )
+
+    def rebuild_set(self, id: str, out: str | Path = "") -> Result:
+        """Rebuilds a training set, into a file if one is given, and compares it with the original.
+
+        The ``answer`` is ``bit-equal``, ``erased``, ``gone`` or ``different``.
+        """
+        return Result(self._work(join_operations.rebuild_set, "rebuild", out=out, id=id))
+
+    def tables(self) -> Listing:
+        """The tables of the lake, with their sizes and snapshots."""
+        return Listing(self._do(lake_operations.list_tables))
+
+    def table_history(self, table: str) -> Listing:
+        """The snapshots of a table, the newest first."""
+        return Listing(self._do(lake_operations.table_history, table=table))
+
+    def maintain(
+        self, table: str | None = None, *, dry_run: bool = False, project: str | Path | None = None
+    ) -> Listing:
+        """Merges small files of one or all tables, and expires old snapshots."""
+        request = {"table": table, "dryRun": dry_run, "definitions": self._definitions(project)}
+        return Listing(self._work(lake_operations.maintain, "maintain", request=request))
+
+    def publish(self) -> Listing:
+        """Updates the tables in the company's catalog; each that cannot be has a ``problem``."""
+        return Listing(self._work(lake_operations.publish, "publish"))
+
+
+def _is_period(period: object) -> bool:
+    return isinstance(period, Collection) and not isinstance(period, str) and len(period) == 2

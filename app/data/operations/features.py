@@ -1,0 +1,90 @@
+"""Operations that materialize features, read them online, and compute their statistics."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.data.service import online, outage_snapshots, statistics
+from tondo.app.data.service.caller_features import plan_for
+from tondo.app.data.service.ingest import given_row, request_row
+from tondo.app.errors import usage
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import Advance, Scope, operation
+from tondo.app.operations.permissions import Data
+from tondo.app.operations.requests import Until, end_of, optional_moment
+from tondo.features.plan import resolve
+
+
+class Values(BaseModel):
+    """Whose online features to read; ``text`` converts keys and fields that are given as text."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    features: Annotated[str, Field(description="A feature service, or `view:feature,view:*`.")]
+    keys: dict[str, Any]
+    request: dict[str, Any] = {}
+    at: str | None = None
+    explain: bool = False
+    text: bool = False
+
+
+class Sample(BaseModel):
+    """The events of a view to describe: a period, and how many of them at most."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    since: Annotated[str | None, Field(alias="from")] = None
+    until: str | None = None
+    rows: Annotated[int, Field(ge=1)] = 50_000
+
+
+@operation("POST", "/views/{view}/materialization", Role.DEVELOPER, noted="FeatureView")
+def materialize(platform: Platform, view: str, request: Until, advance: Advance) -> Data:
+    """Loads a view's history into the online store."""
+    until = end_of(platform, request.until) if request.until else None
+    return online.bring_online(platform, view, until, advance)
+
+
+@operation("POST", "/views/{view}/statistics", Role.DEVELOPER)
+def compute_statistics(platform: Platform, view: str, request: Sample, advance: Advance) -> Data:
+    """Computes and stores statistics of a view's features."""
+    with usage():
+        between = optional_moment(request.since), optional_moment(request.until)
+    return statistics.compute(platform, platform.library(), view, between, request.rows, advance)
+
+
+@operation("POST", "/snapshots", Role.OPERATOR)
+def take_snapshot(platform: Platform, advance: Advance) -> list[Data]:
+    """Saves the features of tier 1 models, for outages of the online store."""
+    return outage_snapshots.take(platform, platform.library(), advance)
+
+
+@operation("POST", "/values", Role.VIEWER, Scope.CHOSEN, changes=False)
+def read_values(platform: Platform, who: Identity, request: Values) -> Data:
+    """Reads the online features of one entity: ``values`` and their ``states``."""
+    library = platform.library()
+    with usage():
+        moment = optional_moment(request.at)
+        plan = plan_for(platform, who, library, request.features)
+        read = request_row if request.text else given_row
+        row = read(plan, request.keys, request.request)
+    values = online.get_online(platform, plan, row, moment, request.explain)
+    remarks = [
+        f"no key {name} is given: features that depend on it are absent"
+        for name in plan.key_columns.keys() - request.keys.keys()
+    ]
+    if "error" in values["states"].values():
+        remarks += [
+            f"{view} is not online yet: tondo features materialize {view}"
+            for view in online.not_online(platform, plan)
+        ]
+    return {**values, **({"remarks": remarks} if remarks else {})}
+
+
+@operation("GET", "/services/{service}/offline", Role.VIEWER)
+def offline_views(platform: Platform, service: str) -> list[str]:
+    """The views of a service that are not in the online store."""
+    return online.not_online(platform, resolve(platform.library(), service))

@@ -1,0 +1,190 @@
+"""Operations for point-in-time joins and training sets."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.data.service import retrieval
+from tondo.app.data.service.caller_features import check_readable, library_for, plan_for
+from tondo.app.data.service.visibility import mark_set, visible_set, visible_sets
+from tondo.app.errors import BadInput, Usage, usage
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import Advance, NewFile, Scope, operation, sent_file
+from tondo.app.operations.permissions import Data, hidden_as, of_caller
+from tondo.app.operations.requests import Definitions, Type, Written, optional_moment
+from tondo.app.times import read_as_of, read_duration, read_moment
+from tondo.features.library import Library
+from tondo.features.offline.dated_spine import Dates
+from tondo.features.offline.labels import Label
+from tondo.features.offline.splits import Split, entity_splits
+from tondo.features.plan import ServicePlan
+
+_WITHIN = "7d"
+
+
+class Rows(BaseModel):
+    """What to join with features; the fields are the options of ``tondo features join``.
+
+    It needs ``rows``, or a period (``from``, ``until``) whose entities are the rows.
+    """
+
+    model_config = ConfigDict(extra="forbid")
+
+    features: Annotated[str, Field(description="A feature service, or `view:feature,view:*`.")]
+    rows: str | None = sent_file(None, description="The id of a file.")
+    written: Written = Written()
+    since: Annotated[str | None, Field(alias="from")] = None
+    until: str | None = None
+    every: str | None = None
+    time: str = "event_time"
+    inclusive: bool = False
+    label: str | None = None
+    within: str | None = None
+    label_on: Annotated[str | None, Field(alias="labelOn")] = None
+    label_id: Annotated[str | None, Field(alias="labelId")] = None
+    unlabelled: Literal["null", "drop"] = "null"
+    as_of: Annotated[str | None, Field(alias="asOf")] = None
+    definitions: Definitions = []
+
+
+class Join(Rows):
+    """Rows to join with features, and the type of the file that gets them."""
+
+    type: Type = "parquet"
+
+
+class NewSet(Rows):
+    """Rows to join into a training set.
+
+    ``splits`` has periods such as ``..2013-10-01Z`` by name, ``shares`` percentages of entities.
+    """
+
+    splits: dict[str, str] = {}
+    shares: dict[str, float] = {}
+
+
+@operation("POST", "/joins", Role.VIEWER, Scope.CHOSEN, changes=False)
+def join(platform: Platform, who: Identity, request: Join, advance: Advance, out: NewFile) -> Data:
+    """Joins rows with features as of their times; the result is a file."""
+    with usage():
+        plan, rows = _joined(platform, who, request)
+    return retrieval.join(platform, plan, rows, Path(out), advance)
+
+
+@operation("POST", "/sets", Role.DEVELOPER, Scope.CHOSEN)
+def create_set(platform: Platform, who: Identity, request: NewSet, advance: Advance) -> Data:
+    """Joins rows into a stored training set, which can be rebuilt from its record."""
+    with usage():
+        if request.as_of is not None:
+            raise BadInput("a training set is made of the latest data", "Leave out as_of.")
+        plan, rows = _joined(platform, who, request)
+        splits = _splits(tuple(plan.key_columns), request)
+    created = retrieval.create_set(platform, plan, rows, splits, advance)
+    mark_set(platform, who, created["id"])
+    return created
+
+
+@operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
+def rebuild_set(platform: Platform, who: Identity, id: str, advance: Advance, out: NewFile) -> Data:
+    """Rebuilds a training set and compares it with the original."""
+    id = visible_set(platform, who, id).id
+    return retrieval.rebuild_set(platform, id, Path(out) if out else None, advance)
+
+
+def _joined(
+    platform: Platform, who: Identity, request: Rows
+) -> tuple[ServicePlan, retrieval.JoinOptions]:
+    library = library_for(platform, who, request.definitions)
+    plan = plan_for(platform, who, library, request.features, is_applied=not request.definitions)
+    rows = retrieval.JoinOptions(
+        spine=_rows(request),
+        time_column=request.time,
+        inclusive=request.inclusive,
+        label=_label(platform, who, library, plan, request),
+        drop=request.unlabelled == "drop",
+        as_of=None if request.as_of is None else read_as_of(request.as_of),
+        format=request.written.format,
+    )
+    return plan, rows
+
+
+def _label(
+    platform: Platform, who: Identity, library: Library, plan: ServicePlan, request: Rows
+) -> Label | None:
+    if not request.label:
+        about = {
+            "within": request.within,
+            "label-on": request.label_on,
+            "label-id": request.label_id,
+            "unlabelled": request.unlabelled == "drop",
+        }
+        for option in (name for name, is_given in about.items() if is_given):
+            raise Usage(f"{option} needs a label", "Add --label SOURCE:COLUMN.")
+        return None
+    if request.label_id and request.label_on and request.label_id != request.label_on:
+        raise Usage(
+            "--label-on and --label-id name different columns",
+            "Use --label-on for the first label after each row, or --label-id for the newest one.",
+        )
+    ref = of_caller(platform, who).label_called(request.label)
+    source = ref.partition(":")[0]
+    with hidden_as(who, "Label", request.label):
+        library.source(source)
+        if not request.definitions:
+            check_readable(platform, who, {f"Source/{source}"})
+    horizon = read_duration(request.within or _WITHIN)
+    columns = request.label_id or request.label_on or ""
+    names = tuple(name.strip() for name in columns.split(",") if name.strip())
+    return retrieval.label_of(library, plan, ref, horizon, names, bool(request.label_id))
+
+
+def _rows(request: Rows) -> Path | Dates:
+    """The file with the rows to join, or the dates at which all entities are."""
+    if request.rows is not None:
+        if request.since or request.until or request.every:
+            raise Usage("rows cannot be combined with from, until or every", "Leave out one side.")
+        return Path(request.rows)
+    if request.since is None or request.until is None:
+        raise Usage("there are no rows to join", "Give a file of rows, or from and until.")
+    step = None if request.every is None else read_duration(request.every)
+    zone = request.written.format.zone
+    dates = Dates(read_moment(request.since, zone), read_moment(request.until, zone), step)
+    dates.times()
+    return dates
+
+
+def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
+    periods: dict[str, Split] = {}
+    for name, period in request.splits.items():
+        start, dots, end = period.partition("..")
+        if not dots:
+            what = f"the split {name}={period} is not a period"
+            raise Usage(what, "Write for example train=..2013-10-01T00:00Z.")
+        periods[name] = (optional_moment(start), optional_moment(end))
+    if both := sorted(periods.keys() & request.shares.keys()):
+        raise Usage(f"the split {both[0]!r} has both a period and a share", "Remove one of them.")
+    if not all(map(math.isfinite, request.shares.values())):
+        raise Usage("a share is not a number", "Use percentages, such as fit=80.")
+    if len(request.shares) > 1 and math.isclose(sum(request.shares.values()), 1):
+        percents = ", ".join(f"{name}={share * 100:g}" for name, share in request.shares.items())
+        raise Usage("the shares add up to 1, but they are percentages", f"Use {percents}.")
+    thousandths = {name: round(percent * 10) for name, percent in request.shares.items()}
+    return {**periods, **entity_splits(keys, thousandths)}
+
+
+@operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)
+def list_sets(platform: Platform, who: Identity) -> list[Data]:
+    """The training sets of the caller's projects, the newest first."""
+    return [retrieval.set_data(each) for each in visible_sets(platform, who)]
+
+
+@operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN)
+def show_set(platform: Platform, who: Identity, id: str) -> Data:
+    """What a training set was made from, and where it is; the first characters of its id do."""
+    return retrieval.set_data(visible_set(platform, who, id))

@@ -1,0 +1,69 @@
+"""Operations on the lake's tables."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.catalog.names import TABLE
+from tondo.app.data.service import lake
+from tondo.app.data.service.caller_features import library_for
+from tondo.app.data.service.published_tables import PublishedTables
+from tondo.app.data.service.visibility import table_filter
+from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.table_owners import batch_table
+from tondo.app.operations.declaring import Advance, Scope, operation
+from tondo.app.operations.permissions import Data, of_caller
+from tondo.app.operations.requests import Definitions
+from tondo.app.operations.subjects import SLASH
+
+
+class Maintenance(BaseModel):
+    """Which table to maintain, by default all."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    table: str | None = None
+    dry_run: Annotated[bool, Field(alias="dryRun", description="Only show the changes.")] = False
+    definitions: Definitions = []
+
+
+@operation("GET", "/tables", Role.VIEWER, Scope.CHOSEN)
+def list_tables(platform: Platform, who: Identity) -> list[Data]:
+    """The tables of the caller's projects, with their sizes and snapshots."""
+    is_visible = table_filter(platform, who)
+    return [row for row in lake.tables(platform) if is_visible(row["table"])]
+
+
+@operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
+def table_history(platform: Platform, who: Identity, table: str) -> list[Data]:
+    """The snapshots of a table, the newest first."""
+    caller, table = of_caller(platform, who), table.replace(SLASH, "/")
+    table = batch_table(platform, caller.project, table) or table
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return lake.history(platform, caller.called(TABLE, table))
+    with suppress(BadInput, NotFound):  # their messages can name other projects' tables
+        name = caller.called(TABLE, table)
+        if table_filter(platform, who)(name):
+            return lake.history(platform, name)
+    raise NotFound(f"table {table!r} not found", "List the tables: tondo lake list")
+
+
+@operation("POST", "/tables/maintenance", Role.OPERATOR, noted="Table")
+def maintain(
+    platform: Platform, who: Identity, request: Maintenance, advance: Advance
+) -> list[Data]:
+    """Merges small files and expires old snapshots, as a running platform does automatically."""
+    library = library_for(platform, who, request.definitions)
+    return lake.maintain(platform, library, request.table, request.dry_run, advance)
+
+
+@operation("POST", "/tables/publication", Role.OPERATOR, noted="Table")
+def publish(platform: Platform, advance: Advance) -> list[Data]:
+    """Updates the tables in the company's catalog."""
+    advance("publish", 0, 0)
+    return PublishedTables(platform).update()

@@ -1,0 +1,115 @@
+"""Operations on rollouts, and requests to served models."""
+
+from __future__ import annotations
+
+from typing import Literal
+from urllib.parse import quote
+
+from pydantic import BaseModel, ConfigDict
+
+from tondo.app.access.hints import hint_for
+from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.chains import chains_in
+from tondo.app.catalog.served_models import deployment_of
+from tondo.app.catalog.specs import DeploymentSpec
+from tondo.app.data.service.online import old_data_in
+from tondo.app.deployments.service.examples import example_of, predict_command
+from tondo.app.deployments.service.explaining import explain
+from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.http import ask_service
+from tondo.app.operations.declaring import Advance, Scope, operation
+from tondo.app.operations.permissions import (
+    Data,
+    check_alias_owner,
+    hidden_as,
+    of_caller,
+    seen,
+    visible_families,
+)
+from tondo.app.operations.subjects import homes_in
+
+
+class Order(BaseModel):
+    """An order to the rollout of a deployment, with its reason."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    order: Literal["pause", "resume", "promote", "abort", "undo"]
+    reason: str = ""
+
+
+class Question(BaseModel):
+    """A request to a served model, in the form of the prediction service."""
+
+    model_config = ConfigDict(extra="allow")
+
+
+@operation("GET", "/rollouts/{deployment}", Role.VIEWER)
+def rollout(platform: Platform, who: Identity, deployment: str) -> Data:
+    """The stages of a rollout, and what the latest one has found."""
+    state = rollout_of(platform, deployment)
+    project = homes_in(platform)(f"Deployment/{deployment}")
+    return {**state, "hint": hint_for(who, state["hint"], project)}
+
+
+@operation("POST", "/rollouts/{deployment}", Role.OWNER)
+def order_rollout(platform: Platform, who: Identity, deployment: str, request: Order) -> Data:
+    """Pauses, resumes, promotes, aborts or undoes a rollout."""
+    with platform.catalog() as catalog:
+        spec = catalog.get("Deployment", deployment).resource.spec
+    if request.order == "undo":
+        check_alias_owner(platform, who, DeploymentSpec.model_validate(spec))
+    return order(platform, deployment, request.order, request.reason)
+
+
+@operation("POST", "/rollouts/{deployment}/outcomes", Role.OWNER)
+def check_rollout(platform: Platform, deployment: str, advance: Advance) -> Data:
+    """Compares how the answers in a stage turned out, and takes back a version that is worse."""
+    advance("compare outcomes", 0, 1)
+    return check_outcomes(platform, deployment)
+
+
+@operation("GET", "/explanation", Role.VIEWER, Scope.CHOSEN)
+def explain_prediction(platform: Platform, who: Identity, request: str, of: str = "") -> Data:
+    """What each feature contributed to the prediction with this ``request_id``."""
+    return explain(platform, request, of, visible_families(platform, who))
+
+
+@operation("POST", "/served/{model}/predictions", Role.VIEWER, Scope.CHOSEN, changes=False)
+def predict(
+    platform: Platform, who: Identity, model: str, request: Question, explain: bool = False
+) -> Data:
+    """Sends one request to the prediction service."""
+    name = of_caller(platform, who).model_called(model)
+    with platform.catalog() as catalog:
+        chain = chains_in(each.resource for each in catalog.list("Chain")).get(name)
+    if chain is None:
+        _served(platform, who, model)
+    else:
+        with hidden_as(who, "Model", model):
+            seen(who, platform, {"kind": "Chain", "name": chain.name})
+    path = f"/v1/models/{quote(name)}/predict{'?explain=1' if explain else ''}"
+    return dict(ask_service(platform, path, request.model_dump()))
+
+
+def _served(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
+    """What is served under a public name. Raises NotFound for what the caller may not see."""
+    name = of_caller(platform, who).model_called(model)
+    with hidden_as(who, "Model", model), platform.catalog() as catalog:
+        deployment, spec = deployment_of(name, catalog.list("Deployment"))
+        seen(who, platform, {"deployment": deployment.resource.name})
+    return spec
+
+
+@operation("GET", "/served/{model}/example", Role.VIEWER, Scope.CHOSEN)
+def example(platform: Platform, who: Identity, model: str) -> Data:
+    """A request to a served model, with keys and fields from its training set."""
+    spec = _served(platform, who, model)
+    with platform.gallery() as gallery:
+        version = gallery.get(spec.family, spec.reference)
+        request = example_of(platform, version, spec.part)
+    command = predict_command(spec.served_as, request)
+    about = {"model": spec.served_as, "version": version.name, "predict": command}
+    remarks = old_data_in(platform, version.service) if version.service else []
+    return {**about, "request": request, **({"remarks": remarks} if remarks else {})}

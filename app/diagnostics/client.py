@@ -1,0 +1,47 @@
+"""The Python API for the platform's status, logs and SLOs."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tondo.app.client.arguments import Length, length_text
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result
+from tondo.features.lazy import lazy_module
+
+if TYPE_CHECKING:
+    from tondo.app.diagnostics.operations import overview as overview_operations
+    from tondo.app.diagnostics.operations import status as status_operations
+else:
+    status_operations = lazy_module("tondo.app.diagnostics.operations.status")
+    overview_operations = lazy_module("tondo.app.diagnostics.operations.overview")
+
+
+class DiagnosticMethods(Calls):
+    """The methods of ``Store`` and ``Remote`` for the platform's status, logs and SLOs."""
+
+    def status(self) -> Listing:
+        """What should run, what runs, and why they differ."""
+        return Listing(self._do(status_operations.status))
+
+    def home(self) -> Result:
+        """What needs attention, service levels, traffic and stream lag."""
+        return Result(self._do(overview_operations.home))
+
+    def doctor(self) -> Listing:
+        """Checks the installation and suggests fixes."""
+        return Listing(self._do(status_operations.doctor))
+
+    def slo(self, project: str = "") -> Listing:
+        """What each deployment promises, what was measured, and the error budget left."""
+        return Listing(self._do(overview_operations.slo, project=project))
+
+    def logs(self, request_id: str = "", since: Length = "1d") -> Listing:
+        """What all processes have logged, the oldest first, or all that is known of a request."""
+        return Listing(
+            self._do(status_operations.read_logs, request=request_id, since=length_text(since))
+        )
+
+    def next(self) -> Result:
+        """The next ``command`` on the way from data to a prediction; empty if there is none."""
+        return Result(self._do(status_operations.next_step))

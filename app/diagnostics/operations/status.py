@@ -1,0 +1,53 @@
+"""Diagnostics: the status of the platform, its logs, and the next step."""
+
+from __future__ import annotations
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.diagnostics.service.doctor import examine
+from tondo.app.diagnostics.service.logs import logs
+from tondo.app.diagnostics.service.next_step import next_command
+from tondo.app.diagnostics.service.project_status import findings, visible_rows
+from tondo.app.diagnostics.service.status import status as processes
+from tondo.app.errors import usage
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.permissions import Data
+from tondo.app.times import read_duration
+
+
+@operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)
+def status(platform: Platform, who: Identity) -> list[Data]:
+    """What should run, what runs, and why they differ; members get their projects' part."""
+    return [row.data() for row in visible_rows(platform, who, processes(platform))]
+
+
+@operation("GET", "/findings", Role.VIEWER, Scope.CHOSEN)
+def doctor(platform: Platform, who: Identity) -> list[Data]:
+    """Checks the installation and suggests fixes; for members, what their projects depend on."""
+    if who.may(Role.OPERATOR, EVERYWHERE):
+        return [finding.data() for finding in examine(platform)]
+    from tondo.app.diagnostics.operations.overview import (
+        needed,  # loads much that the status does not need
+    )
+
+    rows = visible_rows(platform, who, processes(platform))
+    return [finding.data() for finding in findings(rows, needed(platform, who))]
+
+
+@operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)
+def next_step(platform: Platform, who: Identity) -> Data:
+    """The next command on the way from data to a prediction; empty if there is none."""
+    return {"command": next_command(platform, who) or ""}
+
+
+@operation("GET", "/logs", Role.VIEWER, Scope.CHOSEN)
+def read_logs(
+    platform: Platform, who: Identity, request: str = "", since: str = "1d"
+) -> list[Data]:
+    """What all processes have logged, the oldest first, or all that is known of a request.
+
+    Members get only the lines about their projects' models, feature services and streams.
+    """
+    with usage():
+        start = platform.clock.now() - read_duration(since)
+    return logs(platform, who, request, start)

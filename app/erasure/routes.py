@@ -1,0 +1,30 @@
+"""The route for proofs of erasure."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tondo.app.access.roles import Role
+from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.erasure.service.proof import proofs, redacted
+from tondo.app.operations.declaring import Scope
+from tondo.app.operations.permissions import Data
+from tondo.app.operations.subjects import homes_in
+
+routes = Routes("Observations")
+
+
+@routes.add("GET", "/erasures", Role.VIEWER, Scope.CHOSEN)
+def erasures(platform: Installed, who: Caller) -> list[Data]:
+    """The proofs of all erasures, the latest first."""
+    home = homes_in(platform)
+    may_see = partial(who.may, Role.VIEWER)
+    visible_proofs = [
+        proof
+        for proof in proofs(platform.home.erasures)
+        if any(map(may_see, [home(f"Entity/{proof['entity']}"), *proof.get("projects", ())]))
+    ]
+    with platform.catalog() as catalog:
+        projects = {each.project for each in catalog.resources("Project", "Source", "ModelFamily")}
+    sees_all = all(map(may_see, projects - {""}))
+    return [proof if sees_all else redacted(proof, may_see) for proof in reversed(visible_proofs)]

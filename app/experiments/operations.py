@@ -1,0 +1,58 @@
+"""Operations that report on experiments, adapt them and end them."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pydantic import BaseModel, ConfigDict
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.served_models import deployment_of
+from tondo.app.catalog.specs import ExperimentSpec
+from tondo.app.experiments.service.deciding import adapt, decide
+from tondo.app.experiments.service.report import report
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import operation
+from tondo.app.operations.permissions import Data, check_alias_owner, refuse_without
+from tondo.app.times import read_moment
+
+
+class Decision(BaseModel):
+    """The arm of an experiment that is to answer everybody."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    arm: str
+    reason: str
+
+
+@operation("GET", "/experiments/{experiment}/report", Role.VIEWER)
+def experiment_report(
+    platform: Platform, experiment: str, until: str = "", segment: str = ""
+) -> Data:
+    """Compares the arms of an experiment, after checking that the assignment is sound."""
+    end = read_moment(until) if until else None
+    return report(platform, experiment, _quietly, end, segment)
+
+
+@operation("POST", "/experiments/{experiment}/decision", Role.OWNER)
+def decide_experiment(
+    platform: Platform, who: Identity, experiment: str, request: Decision
+) -> Data:
+    """Ends an experiment, and deploys the version of one of its arms."""
+    with platform.catalog() as catalog:
+        spec = ExperimentSpec.model_validate(catalog.get("Experiment", experiment).resource.spec)
+        deployment, served = deployment_of(spec.model, catalog.list("Deployment"))
+    refuse_without(who, Role.OWNER, deployment.resource.project)
+    check_alias_owner(platform, who, served)
+    return decide(platform, experiment, request.arm, request.reason)
+
+
+@operation("POST", "/experiments/{experiment}/adaptation", Role.OWNER)
+def adapt_experiment(platform: Platform, experiment: str) -> Data:
+    """Gives the arms that do better a larger share."""
+    return adapt(platform, experiment)
+
+
+def _quietly(*progress: Any) -> None:
+    """Drops the progress: an answer has no place for it."""

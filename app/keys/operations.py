@@ -1,0 +1,84 @@
+"""Operations that create, list and revoke API keys."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.installation.compose import Platform
+from tondo.app.keys.service import owners
+from tondo.app.keys.service.api_keys import active_keys
+from tondo.app.keys.service.api_keys import create_key as make_key
+from tondo.app.keys.service.api_keys import revoke_key as revoke
+from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.permissions import Data
+from tondo.app.operations.subjects import SLASH
+from tondo.app.times import read_duration
+from tondo.features.naming import did_you_mean
+from tondo.serving.web.project_keys import project_of_key
+
+
+class NewKey(BaseModel):
+    """An API key to make; see ``tondo keys create``."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    name: str
+    only: list[str] = []
+    length: Annotated[str | None, Field(alias="for")] = None
+    role: str = ""
+    projects: list[str] = []
+
+
+@operation("GET", "/keys", Role.OWNER, Scope.CHOSEN)
+def list_keys(platform: Platform, who: Identity) -> list[Data]:
+    """The active API keys, without their texts. Owners get the keys of their projects."""
+    keys = active_keys(platform)
+    if who.may(Role.OPERATOR, EVERYWHERE):
+        return keys
+    prefix = f"{owners.default_project(who)}/"
+    return [
+        {**key, "name": key["name"].removeprefix(prefix)}
+        for key in keys
+        if "project" in key and who.may(Role.OWNER, key["project"])
+    ]
+
+
+@operation("POST", "/keys", Role.OWNER, Scope.CHOSEN)
+def create_key(platform: Platform, who: Identity, request: NewKey) -> Data:
+    """Makes an API key; its text is shown only once.
+
+    An owner's key belongs to their project, and reaches nothing outside it.
+    """
+    only, role, projects = request.only, request.role, request.projects
+    length = None if request.length is None else read_duration(request.length)
+    name = owners.stored_name(who, request.name, projects)
+    owners.check_role(who, role)
+    if (project := project_of_key(name)) and set(projects) <= {project}:
+        owners.check_patterns(platform, project, only)
+        only, projects = (only, [project]) if role else (only or [*owners.EVERYTHING], [])
+    remarks = _unknown_projects(platform, who, {*projects, project} - {""})
+    key = make_key(platform, name, only, length, role, projects)
+    return {"name": request.name, "key": key, **({"remarks": remarks} if remarks else {})}
+
+
+def _unknown_projects(platform: Platform, who: Identity, projects: set[str]) -> list[str]:
+    """Warnings, not errors, because scripts may create keys before they apply the project."""
+    if not projects:
+        return []
+    with platform.catalog() as catalog:
+        known = [p.name for p in catalog.resources("Project") if who.may(Role.VIEWER, p.name)]
+    return [
+        f'Project "{name}" does not exist yet. {did_you_mean(name, known, "projects")}'
+        for name in sorted(projects.difference(known))
+    ]
+
+
+@operation("DELETE", "/keys/{key}", Role.OWNER, Scope.CHOSEN)
+def revoke_key(platform: Platform, who: Identity, key: str) -> Data:
+    """Revokes an API key. Owners can revoke the keys of their projects."""
+    key = key.replace(SLASH, "/")
+    revoke(platform, owners.stored_name(who, key))
+    return {"revoked": key}

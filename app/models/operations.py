@@ -1,0 +1,306 @@
+"""Model versions: found, compared, labelled and promoted."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Annotated, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.catalog.model_versions import check_family, find_version
+from tondo.app.installation.compose import Platform
+from tondo.app.models.service import versions as models
+from tondo.app.models.service.batch_predictions import predict_rows as predict_in_batches
+from tondo.app.models.service.compressing import compress as compress_version
+from tondo.app.models.service.differences import measure_difference
+from tondo.app.models.service.exchange import export_version, import_file
+from tondo.app.models.service.pruning import plan_pruning, prune
+from tondo.app.models.service.rebuild import rebuild as rebuild_version
+from tondo.app.models.service.versions import lineage as lineage_of
+from tondo.app.models.service.versions import search as search_versions
+from tondo.app.operations.declaring import (
+    Advance,
+    NewFile,
+    Page,
+    Scope,
+    operation,
+    sent_file,
+)
+from tondo.app.operations.permissions import Data, refuse_without, seen, visible
+from tondo.app.operations.requests import Type, Written
+from tondo.app.operations.subjects import families_in
+from tondo.app.runs.service.request import RunRequest, new_run_id
+from tondo.app.runs.service.sent_code import project_in, refuse_code
+from tondo.app.times import read_as_of, read_duration, read_moment
+from tondo.training.evaluation_page import Costs
+from tondo.training.gallery import ModelVersion
+from tondo.training.trainers.estimators.pickled import is_pickle
+
+_WHO = "the control API"
+_AT_ONCE = 1_000
+"""Versions that are read at a time while those of other projects are left out."""
+
+
+class Labels(BaseModel):
+    """Labels to set; null removes one."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    labels: dict[str, str | None]
+
+
+class Move(BaseModel):
+    """The version that an alias is to point at."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    version: Annotated[int, Field(ge=1)]
+    reason: str = ""
+    force: Annotated[
+        bool, Field(description="Promote a version that its gates held; needs a reason.")
+    ] = False
+
+
+class Pruning(BaseModel):
+    """Which packages to delete: those of versions that are old and not needed."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    keep: Annotated[int, Field(ge=1)] = 10
+    older_than: Annotated[str, Field(alias="olderThan")] = "90d"
+    dry_run: Annotated[bool, Field(alias="dryRun")] = True
+
+
+class Prediction(BaseModel):
+    """Rows to predict, each as of the time in a column; see ``tondo models predict``."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    rows: str = sent_file(description="The id of a file.")
+    written: Written = Written()
+    time: str = "event_time"
+    part: Literal["", "query", "item"] = ""
+    run: Annotated[str, Field(description="An id for these predictions.")] = ""
+    type: Type = "parquet"
+
+
+class Compression(BaseModel):
+    """How much of its metric a variant may lose, and whether it becomes a version."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    max_loss: Annotated[float | None, Field(alias="maxLoss", ge=0)] = None
+    register_it: Annotated[bool, Field(alias="register")] = False
+
+
+class Import(BaseModel):
+    """A model file from elsewhere; see ``tondo models import``."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    file: str = sent_file(description="The id of a file.")
+    code: str = sent_file(
+        "", description="The id of a .tar.gz file with the family's project, if it is sent."
+    )
+    promote: bool = False
+    fill: str = ""
+    learned_until: Annotated[str | None, Field(alias="learnedUntil")] = None
+    trust: Sequence[str] = ()
+    positive_class: Annotated[str, Field(alias="positiveClass")] = ""
+    classes: Sequence[str] = ()
+    model_output: Annotated[str, Field(alias="modelOutput")] = ""
+
+
+@operation("GET", "/models", Role.VIEWER, Scope.CHOSEN)
+def search(
+    platform: Platform,
+    who: Identity,
+    condition: Annotated[
+        list[str] | None,
+        Field(max_length=50, description="Such as `auc>0.7`, `team=eta` or `alias=champion`."),
+    ] = None,
+    sort: str = "",
+    after: Annotated[str, Field(description="The last version of the page before.")] = "",
+    limit: Annotated[int, Field(ge=1, le=10_000)] = 50,
+) -> list[Data]:
+    """The model versions for which all conditions hold, the newest or the best first."""
+    conditions = condition or ()
+    if after:
+        seen(who, platform, {"reference": after})
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return search_versions(platform, conditions, sort, limit, after)
+    families, rows = families_in(platform), list[Data]()
+    while len(rows) < limit:
+        page = search_versions(platform, conditions, sort, _AT_ONCE, after)
+        rows += [row for row in page if who.may(Role.VIEWER, families.get(row["family"], ""))]
+        if len(page) < _AT_ONCE:
+            break
+        after = f"{page[-1]['family']}:{page[-1]['version']}"
+    return rows[:limit]
+
+
+@operation("GET", "/versions", Role.VIEWER, Scope.CHOSEN)
+def versions(platform: Platform, who: Identity, family: str = "") -> list[Data]:
+    """Every model version, or those of a family, by family and number."""
+    if family:
+        seen(who, platform, {"family": family})
+    families = families_in(platform)
+    return visible(
+        models.versions(platform, family or None), who, lambda row: families.get(row["family"], "")
+    )
+
+
+@operation("GET", "/models/{reference}", Role.VIEWER)
+def show(platform: Platform, reference: str) -> Data:
+    """Everything about one version, named ``FAMILY[:VERSION|@ALIAS]``."""
+    with platform.gallery() as gallery:
+        version = find_version(gallery, reference)
+        return models.describe(platform, gallery, version)
+
+
+@operation("GET", "/models/{reference}/lineage", Role.VIEWER)
+def lineage(platform: Platform, reference: str) -> Data:
+    """What a version was made from, and which versions were made from it."""
+    with platform.gallery() as gallery:
+        return lineage_of(gallery, find_version(gallery, reference))
+
+
+@operation("GET", "/models/{reference}/comparison/{other}", Role.VIEWER)
+def compare(platform: Platform, reference: str, other: str) -> list[Data]:
+    """The metrics of two versions side by side."""
+    with platform.gallery() as gallery:
+        first, second = (find_version(gallery, each) for each in (reference, other))
+    return models.compare(first, second)
+
+
+@operation("POST", "/models/{reference}/differences/{other}", Role.DEVELOPER, changes=False)
+def difference(platform: Platform, reference: str, other: str, advance: Advance) -> Data:
+    """The primary metric of two versions on the same rows, and whether they can be told apart."""
+    versions = _version(platform, reference), _version(platform, other)
+    return measure_difference(platform, *versions, advance)
+
+
+@operation("PATCH", "/models/{reference}/labels", Role.DEVELOPER)
+def label(platform: Platform, reference: str, request: Labels) -> Data:
+    """Sets and removes labels of a version; returns all that it has now."""
+    return models.label(platform, reference, request.labels, _WHO)
+
+
+@operation("GET", "/families/{family}/aliases", Role.VIEWER)
+def aliases(
+    platform: Platform,
+    family: str,
+    at: Annotated[str, Field(description="Only where each alias pointed at this time.")] = "",
+) -> list[Data]:
+    """How the aliases of a family moved between versions."""
+    with platform.gallery() as gallery:
+        check_family(gallery, family)
+        moves = gallery.history(family)
+    return models.aliases_then(moves, read_moment(at)) if at else models.moves(moves)
+
+
+@operation("PUT", "/families/{family}/aliases/{alias}", Role.OWNER)
+def promote(platform: Platform, family: str, alias: str, request: Move) -> Data:
+    """Points an alias at a version; deployments that follow the alias move too."""
+    reference, why = f"{family}:{request.version}", request.reason
+    return models.move_alias(platform, reference, alias, why, _WHO, force=request.force)
+
+
+@operation("POST", "/models/prune", Role.OPERATOR, noted="Platform")
+def prune_models(platform: Platform, request: Pruning) -> Data:
+    """Deletes the packages of old versions that nothing needs; their records stay."""
+    planned = plan_pruning(platform, request.keep, read_duration(request.older_than))
+    freed = {} if request.dry_run else {"freed": prune(platform, planned, _WHO)}
+    return planned.data() | freed
+
+
+@operation("GET", "/models/{reference}/report", Role.VIEWER)
+def report(
+    platform: Platform,
+    reference: str,
+    false_alarm: Annotated[float, Field(ge=0, description="What a false alarm costs.")] = 1.0,
+    miss: Annotated[float, Field(ge=0, description="What a missed case costs.")] = 1.0,
+) -> Page:
+    """The evaluation of a version as a page."""
+    with TemporaryDirectory() as folder:
+        out, costs = Path(folder) / "report.html", Costs(false_alarm, miss)
+        return Page(models.page_of(platform, _version(platform, reference), out, costs).read_text())
+
+
+@operation("POST", "/models/{reference}/predictions", Role.VIEWER, changes=False)
+def predict_rows(
+    platform: Platform,
+    who: Identity,
+    reference: str,
+    request: Prediction,
+    advance: Advance,
+    out: NewFile,
+) -> Data:
+    """Predicts rows with the features as of their times; the result is a file."""
+    version = _version(platform, reference)
+    return predict_in_batches(
+        platform,
+        version,
+        request.rows,
+        out,
+        request.time,
+        request.run or new_run_id(version.family),
+        advance,
+        request.written.format,
+        request.part,
+        who.project,
+    )
+
+
+@operation("POST", "/models/{reference}/rebuild", Role.DEVELOPER)
+def rebuild(platform: Platform, reference: str, advance: Advance) -> Data:
+    """Trains a version again from its recorded inputs; the result must be the same package."""
+    return rebuild_version(platform, _version(platform, reference), advance)
+
+
+@operation("POST", "/models/{reference}/compression", Role.DEVELOPER)
+def compress(platform: Platform, reference: str, request: Compression, advance: Advance) -> Data:
+    """Compares cheaper variants of a version, and picks one."""
+    version = _version(platform, reference)
+    return compress_version(platform, version, request.max_loss, request.register_it, advance)
+
+
+@operation("POST", "/models/{reference}/export", Role.VIEWER, changes=False)
+def export(platform: Platform, reference: str, advance: Advance, out: NewFile) -> Data:
+    """Writes a version into one signed file, which another installation can import."""
+    advance("export", 0, 0)
+    return export_version(platform, reference, Path(out))
+
+
+@operation("POST", "/families/{family}/imports", Role.DEVELOPER)
+def import_model(
+    platform: Platform, who: Identity, family: str, request: Import, advance: Advance
+) -> Data:
+    """Registers a model that was trained elsewhere, after evaluating it on the family's rows."""
+    home, place = families_in(platform).get(family, EVERYWHERE), Path(request.code).parent
+    if request.promote:
+        refuse_without(who, Role.OWNER, home)
+    if is_pickle(Path(request.file)) and who.name:  # it can do what code can
+        refuse_code(platform, who, home)
+    code = request.code and project_in(platform, who, request.code, place / "project", home)
+    run = RunRequest(
+        family,
+        {},
+        project=code or None,
+        promote=request.promote,
+        file=Path(request.file),
+        fill=request.fill,
+        positive_class=request.positive_class,
+        classes=tuple(request.classes),
+        model_output=request.model_output,
+        learned_until=read_as_of(request.learned_until) if request.learned_until else None,
+    )
+    return import_file(platform, run, request.trust, advance)
+
+
+def _version(platform: Platform, reference: str) -> ModelVersion:
+    with platform.gallery() as gallery:
+        return find_version(gallery, reference)

@@ -1,0 +1,62 @@
+"""Operations that check models in production: drift, quality, skew and health."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.errors import usage
+from tondo.app.installation.compose import Platform
+from tondo.app.monitoring.service import acting, served_check
+from tondo.app.monitoring.service.live_quality import Period, live_quality
+from tondo.app.monitoring.service.model_health import model_health
+from tondo.app.operations.declaring import Advance, Scope, operation
+from tondo.app.operations.permissions import Data, seen, visible
+from tondo.app.operations.requests import Until, end_of
+from tondo.app.operations.subjects import families_in
+from tondo.app.times import read_duration, read_moment
+
+
+class Quality(BaseModel):
+    """Which predictions to score, and how long afterwards their outcomes count."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    since: Annotated[str | None, Field(alias="from")] = None
+    until: str | None = None
+    every: str | None = None
+    within: str = "7d"
+
+
+@operation("POST", "/monitors/{monitor}/check", Role.VIEWER, changes=False)
+def check_monitor(platform: Platform, monitor: str, request: Until, advance: Advance) -> Data:
+    """Compares recent data with the champion's training data."""
+    return acting.check_monitor(platform, monitor, end_of(platform, request.until), advance)
+
+
+@operation("POST", "/families/{family}/quality", Role.VIEWER, changes=False)
+def quality(platform: Platform, family: str, request: Quality, advance: Advance) -> Data:
+    """Scores each version's logged predictions on real outcomes."""
+    with usage():
+        start, end = (read_moment(t) if t else None for t in (request.since, request.until))
+        period = Period(start, end, read_duration(request.every) if request.every else 0)
+        within = read_duration(request.within)
+    return live_quality(platform, family, period, within, advance)
+
+
+@operation("POST", "/services/{service}/check", Role.VIEWER)
+def check(platform: Platform, service: str, advance: Advance) -> Data:
+    """Compares served feature values with their offline recomputation."""
+    return served_check.check(platform, platform.library(), service, advance)
+
+
+@operation("GET", "/health", Role.VIEWER, Scope.CHOSEN)
+def health(platform: Platform, who: Identity, family: str = "") -> list[Data]:
+    """How well models are maintained: the findings on each champion, the worst first."""
+    if family:
+        seen(who, platform, {"family": family})
+    families = families_in(platform)
+    rows = model_health(platform, family)
+    return visible(rows, who, lambda row: families.get(row["model"].partition(":")[0], ""))

@@ -1,0 +1,43 @@
+"""Routes for the results of monitors, and for logged predictions."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from fastapi import Query
+
+from tondo.app.access.roles import Role
+from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.monitoring.service.acting import results
+from tondo.app.monitoring.service.latest_answers import latest_answers
+from tondo.app.monitoring.service.served_check import record_of
+from tondo.app.operations.declaring import Scope
+from tondo.app.operations.permissions import Data, visible_families
+
+routes = Routes("Observations")
+
+
+@routes.add("GET", "/monitors/{monitor}/results", Role.VIEWER)
+def drift(platform: Installed, monitor: str) -> list[Data]:
+    """What the latest checks of a monitor found, the oldest first."""
+    return results(platform, monitor)
+
+
+@routes.add("GET", "/record", Role.VIEWER, Scope.CHOSEN)
+def prediction_record(
+    platform: Installed,
+    who: Caller,
+    request: str,
+    recompute: Annotated[bool, Query(description="Also compute the features offline.")] = False,
+) -> Data:
+    """Who answered the request with this ``request_id``, and from which features."""
+    is_visible = visible_families(platform, who)
+    return record_of(platform, request, has_recomputed=recompute, is_visible=is_visible)
+
+
+@routes.add("GET", "/families/{family}/predictions", Role.VIEWER)
+def latest_predictions(
+    platform: Installed, family: str, limit: Annotated[int, Query(ge=1, le=1_000)] = 20
+) -> list[Data]:
+    """What the models of a family answered last, newest first, as far as it is in the log."""
+    return latest_answers(platform.lake(), family, limit)

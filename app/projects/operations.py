@@ -1,0 +1,147 @@
+"""Operations that plan, apply and undo changes to resources."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Annotated, Any
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.catalog.documents import document_of
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.visibility import Visibility
+from tondo.app.errors import BadInput
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.permissions import Data, without_names
+from tondo.app.projects.service.applying import (
+    changing,
+    check,
+    diff_resources,
+    plan_resources,
+    undoing,
+)
+from tondo.app.projects.service.permissions import authorize_change, wanted_resources
+
+_WHO = "the control API"
+
+
+class Wanted(BaseModel):
+    """Resources in the form of ``tondo get -o json``."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    resources: Annotated[
+        list[Any], Field(max_length=20_000, description="In the form in which they are shown.")
+    ]
+    whole: Annotated[
+        list[str], Field(description="Projects of which these are all: others are deleted.")
+    ] = []
+
+
+class Application(Wanted):
+    """Resources to apply."""
+
+    planned_at: Annotated[
+        int | None,
+        Field(alias="plannedAt", description="The position of the plan that was agreed to."),
+    ] = None
+    reason: str = ""
+
+
+class Undoing(BaseModel):
+    """Which generation to bring back; by default the one before the current."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    to: Annotated[int | None, Field(ge=1)] = None
+    reason: str = ""
+    dry_run: Annotated[bool, Field(alias="dryRun", description="Only show the changes.")] = False
+
+
+@operation("POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER)
+def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoing) -> Data:
+    """Brings back the earlier spec of a resource, as a new generation."""
+    with undoing(_as_caller(platform, who), kind_of(kind), name, request.to, _WHO) as (
+        generation,
+        change,
+    ):
+        authorize_change(platform, who, change)
+        about = {"generation": generation, "fields": change.fields()}
+        only_shown = request.dry_run or change.is_empty
+        done = change.planned if only_shown else change.apply(reason=request.reason)
+        return {**_for(who, done), **about}
+
+
+@operation("POST", "/plan", Role.VIEWER, Scope.CHOSEN, changes=False)
+def plan(platform: Platform, who: Identity, wanted: Wanted) -> Data:
+    """What applying resources would change, and the consequences."""
+    resources = _read(platform, who, wanted)
+    return _for(who, plan_resources(_as_caller(platform, who), resources, wanted.whole))
+
+
+@operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
+def diff(platform: Platform, who: Identity, wanted: Wanted) -> Data:
+    """What applying resources would change, field by field."""
+    resources = _read(platform, who, wanted)
+    return _for(who, diff_resources(_as_caller(platform, who), resources, wanted.whole))
+
+
+@operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
+def apply(platform: Platform, who: Identity, wanted: Application) -> Data:
+    """Applies resources, all or none."""
+    resources = _read(platform, who, wanted)
+    with changing(_as_caller(platform, who), resources, wanted.whole, _WHO) as change:
+        authorize_change(platform, who, change)
+        if change.is_empty:
+            return _for(who, change.planned)
+        return _for(who, change.apply(wanted.planned_at, wanted.reason))
+
+
+@operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
+def definitions(platform: Platform, who: Identity) -> list[Data]:
+    """Every feature definition that the caller may see, with the replaced versions of views."""
+    with platform.catalog() as catalog:
+        current = [stored.resource for stored in catalog.list(*DEFINITIONS)]
+        replaced = catalog.replaced("FeatureView")
+        visibility = Visibility(who, catalog.resources("Project"))
+    return [
+        document_of(Stored(resource, 0, 0, 0, 0))
+        for resource in (*replaced, *current)
+        if visibility.includes(resource)
+    ]
+
+
+def _read(platform: Platform, who: Identity, wanted: Wanted) -> list[Resource]:
+    """The wanted resources, each with the file that it was applied from on this machine, if any.
+
+    A plan reveals nothing about projects that the caller may not see.
+    """
+    resources = wanted_resources(platform, who, wanted.resources)
+    _check_whole(wanted.whole, resources)
+    check(platform, resources)
+    return resources
+
+
+def _as_caller(platform: Platform, who: Identity) -> Platform:
+    """The installation, whose plans then leave out what is hidden from the caller."""
+    return replace(platform, identity=who)
+
+
+def _check_whole(whole: Sequence[str], resources: Sequence[Resource]) -> None:
+    for project in whole:
+        if not any(each.address == f"Project/{project}" for each in resources):
+            raise BadInput(
+                f"the resources are all of project {project}, but it is not among them",
+                f"Add Project/{project}, or leave it out of whole.",
+            )
+
+
+def _for(who: Identity, result: Data) -> Data:
+    """A plan without the names that its warnings suggest, unless the caller may see all."""
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return result
+    return {**result, "warnings": [without_names(warning) for warning in result["warnings"]]}

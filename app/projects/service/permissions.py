@@ -1,0 +1,99 @@
+"""Checks that a caller may read what their resources refer to, and make a change."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.catalog.kinds import KINDS
+from tondo.app.catalog.names import with_own_names
+from tondo.app.catalog.namespaces import GLOBAL_KINDS
+from tondo.app.catalog.reads import addresses_read, is_within
+from tondo.app.catalog.resources import Resource, read_document
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.permissions import refuse_without
+from tondo.app.operations.reach import Reach, role_for
+from tondo.app.operations.subjects import home_of
+from tondo.app.projects.service.applying import PlannedChange
+from tondo.serving.errors import Forbidden
+
+
+def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]) -> list[Resource]:
+    """Resources under names of their own projects, which read only what the caller may see."""
+    resources = [
+        read_document(each, f"resources[{number}]") for number, each in enumerate(documents)
+    ]
+    current = _current(platform)
+    placed = [replace(each, project=home_of(each, {})) for each in resources]
+    for project in {each.project for each in placed}:
+        refuse_without(who, Role.VIEWER, project)
+    former, named = _former(platform, who), []
+    for resource in with_own_names(placed, current.values(), who, former):
+        known = current.get(resource.address)
+        named.append(replace(resource, origin=known.origin if known else ""))
+        if known is not None:
+            refuse_without(who, Role.VIEWER, home_of(known, {}))
+    _refuse_addresses(platform, who, named)
+    applied = [*former, *current.values()]
+    reach = Reach([*current.values(), *named], tables=platform.tables(), applied=applied)
+    for resource in named:
+        for role, project in reach.needs(resource):
+            is_read = project != EVERYWHERE or role is Role.VIEWER
+            if is_read and not who.may(Role.VIEWER, project):
+                raise Forbidden(
+                    f"{resource.address} refers to a table or resource outside of your projects",
+                    "Check its tables and references, or ask an operator to apply it.",
+                )
+    return named
+
+
+def _former(platform: Platform, who: Identity) -> list[Resource]:
+    """Deleted and replaced resources, whose names only developers of their projects may reuse."""
+    if who.may(Role.OWNER, EVERYWHERE):
+        return []
+    with platform.catalog() as catalog:
+        kinds = (kind for kind in KINDS if kind not in GLOBAL_KINDS)
+        return [resource for kind in kinds for resource in catalog.replaced(kind)]
+
+
+def _refuse_addresses(platform: Platform, who: Identity, resources: Sequence[Resource]) -> None:
+    """Raises Forbidden for places outside that only operators may read, before they are opened."""
+    allowed = [
+        place.strip() for place in platform.settings.lake.outside.split(",") if place.strip()
+    ]
+    for address in set[str]().union(*map(addresses_read, resources)):
+        if not who.may(Role.OPERATOR, EVERYWHERE) and not is_within(address, allowed):
+            raise Forbidden(
+                f"{who.name} may not read {address}",
+                "An operator can apply it, or add the place to the setting lake.outside.",
+            )
+
+
+def _current(platform: Platform) -> dict[str, Resource]:
+    with platform.catalog() as catalog:
+        return {stored.resource.address: stored.resource for stored in catalog.list()}
+
+
+def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -> None:
+    """Raises Forbidden if a caller may not make one of the changes."""
+    current = _current(platform)
+    resources = {resource.address: resource for resource in change.resources}
+    with platform.gallery() as gallery:
+        families = gallery.families()
+    former = _former(platform, who)
+    applied = [*former, *current.values()]
+    reach = Reach([*current.values(), *change.resources], families, platform.tables(), applied)
+    last_owner = {each.address: each.project for each in former}
+    for each in change.planned["changes"]:
+        address = f"{each['kind']}/{each['name']}"
+        if each["action"] == "unchanged":
+            continue
+        if address in current:
+            refuse_without(who, role_for(each["kind"]), home_of(current[address], {}))
+        elif each["kind"] == "ModelFamily" and each["name"] in families:
+            # It adopts the versions that are registered under this name.
+            refuse_without(who, Role.OWNER, last_owner.get(address, EVERYWHERE))
+        for role, project in reach.needs(resources[address]) if address in resources else ():
+            refuse_without(who, role, project)

@@ -1,0 +1,42 @@
+"""The Python API for applied resources."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result, has_notes
+from tondo.app.terminal.output import note
+from tondo.features.lazy import lazy_module
+
+if TYPE_CHECKING:
+    from tondo.app.resources import operations
+else:
+    operations = lazy_module("tondo.app.resources.operations")
+
+_PAGE = 10_000
+"""As many rows as an operation returns at most."""
+
+
+class ResourceMethods(Calls):
+    """The methods of ``Store`` and ``Remote`` for applied resources."""
+
+    def resources(self, kind: str) -> Listing:
+        """The resources of a kind in their YAML form, with their status."""
+        rows: list[dict[str, Any]] = []
+        while True:
+            last = str(rows[-1]["metadata"]["name"]) if rows else ""
+            page = self._do(operations.list_resources, kind=kind, after=last, limit=_PAGE)
+            rows += page
+            if len(page) < _PAGE:
+                return Listing(rows)
+
+    def resource(self, kind: str, name: str) -> Result:
+        """A resource with its status and its history (``events``)."""
+        return Result(self._do(operations.show, kind=kind, name=name))
+
+    def delete(self, kind: str, name: str) -> None:
+        """Removes a resource from the catalog. Raises NotFound if there is none."""
+        deleted = Result(self._do(operations.delete, kind=kind, name=name))
+        for warning in deleted.get("warnings", ()) if has_notes.get() else ():
+            note(f"warning: {warning}")

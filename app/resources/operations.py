@@ -1,0 +1,123 @@
+"""Operations that list, show and delete resources."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated
+
+from pydantic import Field
+
+from tondo.app.access.hints import hint_for
+from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.experiment_status import has_stopped
+from tondo.app.catalog.history import history_of
+from tondo.app.catalog.kinds import kind_of
+from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.visibility import Visibility, list_dependents
+from tondo.app.control.client import control
+from tondo.app.control.warnings.replaced_sources import retention_warnings
+from tondo.app.errors import Conflict
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.current_user import whoami
+from tondo.app.operations.declaring import Scope, operation
+from tondo.app.operations.permissions import Data, refuse_without, visible
+from tondo.app.operations.project_quotas import limited_projects
+from tondo.app.operations.reach import role_for
+from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.runs.service.runs import document
+
+_WHO = "the control API"
+
+
+@operation("GET", "/resources/{kind}", Role.VIEWER, Scope.CHOSEN)
+def list_resources(
+    platform: Platform,
+    who: Identity,
+    kind: str,
+    project: str = "",
+    after: Annotated[str, Field(description="The last name of the page before.")] = "",
+    limit: Annotated[int, Field(ge=1, le=10_000)] = 1_000,
+) -> list[Data]:
+    """The resources of a kind that the caller may see, by name."""
+    families = families_in(platform)
+    with platform.catalog() as catalog:
+        stored = catalog.list(kind_of(kind))
+    page = []
+    for each in stored:
+        home = home_of(each.resource, families)
+        homes = limited_projects(who, each.resource) or {home}
+        is_visible = any(project in ("", one) and who.may(Role.VIEWER, one) for one in homes)
+        if each.resource.name > after and is_visible:
+            page.append(_shown(platform, who, each))
+            if len(page) == limit:
+                break
+    return page
+
+
+@operation("GET", "/resources/{kind}/{name}", Role.VIEWER)
+def show(platform: Platform, who: Identity, kind: str, name: str) -> Data:
+    """A resource with its status and history."""
+    with platform.catalog() as catalog:
+        stored = catalog.get(kind_of(kind), name)
+        events = history_of(catalog, stored.resource.kind, name)
+    return {**_shown(platform, who, stored), "events": own_events(who, events)}
+
+
+def _shown(platform: Platform, who: Identity, stored: Stored) -> Data:
+    """A resource; a quota says only of projects that the caller may see what they use."""
+    shown = document(platform, stored)
+    if stored.resource.kind == "Quota":
+        used = visible(shown["status"]["used"], who, lambda row: row["project"])
+        return {**shown, "status": {**shown["status"], "used": used}}
+    for condition in shown["status"].get("conditions", ()):
+        if condition.get("hint"):
+            condition["hint"] = hint_for(who, condition["hint"], stored.resource.project)
+    return shown
+
+
+@operation("DELETE", "/resources/{kind}/{name}", Role.DEVELOPER)
+def delete(platform: Platform, who: Identity, kind: str, name: str) -> Data:
+    """Removes a resource that no other needs."""
+    with platform.catalog() as catalog:
+        resource = catalog.get(kind_of(kind), name).resource
+    refuse_without(who, role_for(resource.kind), home_of(resource, families_in(platform)))
+    _refuse_hidden_dependents(platform, who, resource)
+    warnings = _deletion_warnings(platform, resource) if resource.kind == "Source" else []
+    with control(platform, _WHO) as commands:
+        about = {"kind": resource.kind, "name": name, "actor": whoami()}
+        commands.ask("delete", about)
+    return {"deleted": resource.address, "warnings": warnings}
+
+
+def _deletion_warnings(platform: Platform, source: Resource) -> list[str]:
+    with platform.catalog() as catalog:
+        sources = catalog.resources("Source")
+    others = [each for each in sources if each.name != source.name]
+    return list(retention_warnings(sources, others, platform.tables()))
+
+
+def _refuse_hidden_dependents(platform: Platform, who: Identity, resource: Resource) -> None:
+    """Raises Conflict if a hidden resource needs this one; the control plane would name it."""
+    if who.may(Role.VIEWER, EVERYWHERE):
+        return
+    with platform.catalog() as catalog:
+        others = [stored.resource for stored in catalog.list() if not has_stopped(stored)]
+    visibility = Visibility(who, others)
+    hidden = {each.address for each in others if not visibility.includes(each)}
+    dependents = dependents_of(resource, others)
+    if hidden.intersection(dependents):
+        raise Conflict(
+            f"{resource.address} is needed by {list_dependents(dependents, hidden)}",
+            "Ask an operator which project uses it.",
+        )
+
+
+def own_events(who: Identity, events: Sequence[Data]) -> list[Data]:
+    """The latest events, back to one from a project that the caller may not see."""
+    latest: list[Data] = []
+    for event in events:
+        latest.append(event)
+        if "project" in event and not who.may(Role.VIEWER, event["project"]):
+            latest.clear()
+    return latest

@@ -1,0 +1,170 @@
+"""The Python API for training runs."""
+
+from __future__ import annotations
+
+import logging
+from abc import abstractmethod
+from collections.abc import Mapping
+from pathlib import Path
+from time import sleep
+from typing import TYPE_CHECKING, Any
+
+from tondo.app.client.arguments import Length, as_texts, length_text
+from tondo.app.client.calls import Calls
+from tondo.app.client.results import Listing, Result
+from tondo.app.errors import AppError, TondoError, Usage
+from tondo.app.installation.current_project import project_here
+from tondo.app.terminal.progress import Advance, no_progress, progress
+from tondo.features.lazy import lazy_module
+
+if TYPE_CHECKING:
+    from tondo.app.runs import operations
+else:
+    operations = lazy_module("tondo.app.runs.operations")
+
+_log = logging.getLogger("tondo.training")
+_POLL_S = 0.5
+
+
+class RunMethods(Calls):
+    """The methods of ``Store`` and ``Remote`` for training runs."""
+
+    def train(
+        self,
+        model: str,
+        *,
+        project: str | Path | None = None,
+        promote: bool = False,
+        local: bool | None = None,
+        why: str = "",
+        sample: str = "",
+        **settings: Any,
+    ) -> Result:
+        """Trains a model and registers the version. Raises the reason if it fails.
+
+        ``settings`` are parameters of the run, such as ``max_depth=4``. With a ``sample`` of the
+        rows, such as ``1%``, no version is registered. ``local`` trains in this process, and False
+        as a Ray job; by default, that depends on the amount of data.
+        """
+        request = {"promote": promote, "why": why, "sample": sample, "settings": as_texts(settings)}
+        return self._trained(model, request, project, local)
+
+    def tune(
+        self,
+        model: str,
+        *,
+        trials: int = 50,
+        method: str = "tpe",
+        asha: bool = False,
+        max_time: Length | None = None,
+        max_cost: float | None = None,
+        resume: bool = False,
+        project: str | Path | None = None,
+        promote: bool = False,
+        local: bool | None = None,
+        why: str = "",
+        **ranges: Any,
+    ) -> Result:
+        """Finds the best hyperparameters of a model, and trains and registers it with them.
+
+        ``ranges`` say what to try, such as ``max_depth="2..8"``; by default, the model does.
+        """
+        search = {"trials": trials, "method": method, "asha": asha, "resume": resume}
+        search |= {"maxTime": length_text(max_time), "maxCost": max_cost}
+        request = {"promote": promote, "why": why, "settings": as_texts(ranges), "search": search}
+        return self._trained(model, request, project, local)
+
+    def _train_here(
+        self,
+        model: str,
+        request: Mapping[str, Any],
+        project: str | Path | None = None,
+        advance: Advance = no_progress,
+    ) -> Result:
+        """Trains in this process, given the other fields of the route ``POST /runs``."""
+        what = "the data is elsewhere, so no model can be trained in this process"
+        raise Usage(what, "Train it there: leave out local.")
+
+    def _why_here(
+        self, model: str, request: Mapping[str, Any], project: str | Path | None = None
+    ) -> str:
+        """Why ``train`` would train in this process; empty if it starts a Ray job."""
+        return ""
+
+    def _warn_of_other_code(self, model: str, project: str | Path | None) -> None:
+        """Warns if the caller works in the model's project, but the applied code is elsewhere."""
+        from tondo.app.installation.cluster import in_ray_job
+        from tondo.app.projects.service.loading.paths import model_files
+
+        if project is not None or in_ray_job() or not model_files(Path.cwd()):
+            return
+        try:
+            family = self.resource("ModelFamily", model)
+        except TondoError:  # it is not applied, or the training reports the same error
+            return
+        origin, owner = family["metadata"]["origin"], family["metadata"]["project"]
+        if origin and owner == project_here(Path.cwd()) and self._is_other_code(Path(origin)):
+            _log.warning(
+                "warning: this trains the applied code (%s), not the code in this folder. To "
+                "train that, add: --project .",
+                origin,
+            )
+
+    @abstractmethod
+    def resource(self, kind: str, name: str) -> Result:
+        """A resource with its status and history."""
+
+    def _is_other_code(self, origin: Path) -> bool:
+        """Whether a file on the platform's machine is outside the caller's current folder."""
+        return origin.exists() and not origin.resolve().is_relative_to(Path.cwd().resolve())
+
+    def _trained(
+        self,
+        model: str,
+        request: Mapping[str, Any],
+        project: str | Path | None,
+        is_local: bool | None,
+    ) -> Result:
+        self._warn_of_other_code(model, project)
+        with progress(f"train {model}") as advance:
+            if is_local or (is_local is None and self._why_here(model, request, project)):
+                return self._train_here(model, request, project, advance)
+            run = self.start_training(model, request, project)
+            try:
+                return self.await_training(run, advance)
+            except KeyboardInterrupt:
+                self.cancel_run(run)
+                raise
+
+    def _ended(self, run: Mapping[str, Any]) -> Result:
+        """A run with its result on the same level. Raises the reason if it failed."""
+        from tondo.app.catalog.run_status import CANCELLED, FAILED
+        from tondo.app.installation.jobs.files import error_of
+
+        if error := run.get("error"):
+            raise error_of(error["type"], error["what"], error["hint"])
+        if run["phase"] in (CANCELLED, FAILED):
+            raise AppError(run["message"], f"Run: tondo why Run/{run['run']}")
+        return Result({**run, **run.get("result", {})})
+
+    def runs(self, family: str = "", limit: int = 100) -> Listing:
+        """Training runs, the newest first."""
+        return Listing(self._do(operations.list_runs, family=family, limit=limit))
+
+    def run(self, name: str) -> Result:
+        """Everything about a run, which the end of its name or its version may stand for."""
+        return Result(self._do(operations.show_run, run=name))
+
+    def follow_run(self, name: str, advance: Advance = no_progress) -> Result:
+        """Reports the progress of a run until it ends; returns the run."""
+        from tondo.app.catalog.run_status import OPEN
+
+        while (run := self._look(operations.show_run, run=name))["phase"] in OPEN:
+            if run["progress"]:
+                advance(*run["progress"])
+            sleep(_POLL_S)
+        return Result(run)
+
+    def cancel_run(self, name: str) -> Result:
+        """Cancels a run, so that it registers no version."""
+        return Result(self._do(operations.cancel, run=name))

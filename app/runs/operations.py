@@ -1,0 +1,193 @@
+"""Operations that start, list and cancel training runs."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated, Literal
+
+from pydantic import BaseModel, ConfigDict, Field
+
+from tondo.app.access.roles import Identity, Role
+from tondo.app.catalog.resources import Resource
+from tondo.app.errors import Conflict, NotFound, TondoError, usage
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import Scope, operation, sent_file
+from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
+from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.runs.service import runs, training
+from tondo.app.runs.service.model_files import latest_sent, project_of, sent_to
+from tondo.app.runs.service.request import RunRequest, keep_request, new_run_id
+from tondo.app.runs.service.request import Search as SearchPlan
+from tondo.app.runs.service.run_ids import allocate_run_id
+from tondo.app.runs.service.sent_code import project_in, refuse_code
+from tondo.app.runs.service.training_quota import refuse_over_quota
+from tondo.app.times import read_duration
+from tondo.serving.errors import Forbidden
+from tondo.training.tuning.space import read_space
+
+
+class Search(BaseModel):
+    """How to look for the best settings; see ``tondo tune``."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    trials: Annotated[int, Field(ge=1)] = 50
+    method: Literal["tpe", "random", "pbt"] = "tpe"
+    asha: bool = False
+    max_time: Annotated[str | None, Field(alias="maxTime")] = None
+    max_cost: Annotated[float | None, Field(alias="maxCost", ge=0)] = None
+    resume: Annotated[bool, Field(description="Resume the last one with its original options.")] = (
+        False
+    )
+
+
+class Training(BaseModel):
+    """A model to train, with parameters such as ``{"max_depth": 4}``."""
+
+    model_config = ConfigDict(extra="forbid")
+
+    family: str
+    settings: dict[str, str | int | float | bool] = {}
+    promote: bool = False
+    why: str = ""
+    code: str = sent_file(
+        "", description="The id of a .tar.gz file with the model's project, if it is sent."
+    )
+    first: Annotated[str, Field(alias="from", description="The first step to run anew.")] = ""
+    last: Annotated[str, Field(alias="to", description="The last step to run.")] = ""
+    sample: Annotated[str, Field(description="Such as `1%`; then no version is registered.")] = ""
+    if_new: Annotated[bool, Field(alias="ifNew")] = False
+    run: Annotated[
+        str, Field(pattern=r"^([\w][\w.-]{0,200})?$", description="An id for the run.")
+    ] = ""
+    search: Search | None = None
+    in_job: Annotated[
+        bool,
+        Field(alias="inJob", description="Set by a Ray job that will train in its own process."),
+    ] = False
+
+    def for_family(self, family: str, project: Path | None, by: str = "") -> RunRequest:
+        """The request for a family's stored name. Raises Usage."""
+        settings = {name: str(value) for name, value in self.settings.items()}
+        with usage():
+            space, fixed = ({}, settings) if self.search is None else read_space(settings)
+            return RunRequest(
+                family=family,
+                settings=fixed,
+                project=project,
+                promote=self.promote,
+                why=self.why,
+                by=by,
+                first=self.first,
+                last=self.last,
+                sample=self.sample,
+                if_new=self.if_new,
+                search=self._search({name: settings[name] for name in space}),
+            )
+
+    def _search(self, space: Mapping[str, str]) -> SearchPlan | None:
+        if (search := self.search) is None:
+            return None
+        longest = None if search.max_time is None else read_duration(search.max_time)
+        return SearchPlan(
+            space, search.trials, search.method, search.asha, longest, search.max_cost
+        )
+
+
+@operation("GET", "/runs", Role.VIEWER, Scope.CHOSEN)
+def list_runs(
+    platform: Platform,
+    who: Identity,
+    family: str = "",
+    limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
+) -> list[Data]:
+    """Training runs, the newest first."""
+    families = families_in(platform)
+
+    def is_listed(run: Resource) -> bool:
+        is_of_family = family in ("", run.spec["model"])
+        return is_of_family and who.may(Role.VIEWER, home_of(run, families))
+
+    return runs.runs(platform, is_listed, limit)
+
+
+@operation("GET", "/runs/{run}", Role.VIEWER)
+def show_run(platform: Platform, run: str) -> Data:
+    """Everything about one run."""
+    return runs.describe(platform, runs.find_run(platform, run))
+
+
+@operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN)
+def train(platform: Platform, who: Identity, request: Training) -> Data:
+    """Starts to train a model, with the code on the platform's machine or that the caller sends."""
+    name = of_caller(platform, who).called("ModelFamily", request.family)
+    seen(who, platform, {"family": name})
+    with platform.catalog() as catalog:
+        family = catalog.get("ModelFamily", name).resource
+    refuse_without(who, Role.OWNER if request.promote else Role.DEVELOPER, family.project)
+    run_id = allocate_run_id(platform, who, name, request.run)
+    run = request_of(platform, request.model_copy(update={"run": run_id}), name)
+    try:
+        if run.project is None:
+            project = _project_of(
+                platform, who, family, request.code, sent_to(platform, run.run_id)
+            )
+            run = replace(run, project=project)
+        run = replace(run, by=who.name)
+        if request.in_job:
+            refuse_over_quota(platform, run.family, run.run_id)
+            keep_request(platform.home.training / run.run_id, run)
+        else:
+            training.start(platform, run)
+    except TondoError:
+        if request.search is None or not request.search.resume:
+            shutil.rmtree(platform.home.training / run.run_id, ignore_errors=True)
+        raise
+    return {"run": run.run_id}
+
+
+def request_of(
+    platform: Platform, request: Training, family: str, project: Path | None = None
+) -> RunRequest:
+    """The request with the id of its run; a resumed search keeps its id."""
+    run = request.for_family(family, project)
+    if request.search is not None and request.search.resume:
+        with usage():
+            return training.resumed_search(platform, run)
+    if request.run and (platform.home.training / request.run).exists():
+        raise Conflict(f"there is a run {request.run} already", "Choose another id.")
+    return replace(run, run_id=request.run or new_run_id(family))
+
+
+def _project_of(
+    platform: Platform, who: Identity, family: Resource, sent: str, folder: Path
+) -> Path:
+    """The project folder with a model's code; what was ``sent`` is written into ``folder``."""
+    latest = latest_sent(platform, family.name)
+    if sent:
+        instead = ""
+        if family.origin or latest:
+            instead = (
+                "To train with the code that the platform already has, run this outside the "
+                f"project's folder: tondo train {family.name}"
+            )
+        return project_in(platform, who, sent, folder, family.project, instead)
+    if family.origin:
+        return project_of(Path(family.origin))
+    if latest is not None:
+        return latest
+    what = f"the code of {family.name} is not on the platform's machine"
+    try:
+        refuse_code(platform, who, family.project)
+    except Forbidden as refusal:
+        raise NotFound(f"{what}, and you may not send it", refusal.hint) from None
+    raise NotFound(what, "Run tondo train in the folder of its project, which sends it.")
+
+
+@operation("DELETE", "/runs/{run}", Role.DEVELOPER, noted="Run")
+def cancel(platform: Platform, run: str) -> Data:
+    """Cancels a run, so that it registers no version."""
+    return runs.cancel(platform, run)

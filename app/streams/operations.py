@@ -1,0 +1,22 @@
+"""Operations on streams that follow a Kafka topic."""
+
+from __future__ import annotations
+
+from tondo.app.access.roles import Role
+from tondo.app.installation.compose import Platform
+from tondo.app.operations.declaring import Advance, operation
+from tondo.app.operations.permissions import Data
+from tondo.app.streams.service import topics
+
+
+@operation("POST", "/sources/{source}/replay", Role.DEVELOPER, noted="Source")
+def replay_topic(platform: Platform, source: str, advance: Advance) -> Data:
+    """Turns the dead letters of a topic into events, if they now fit."""
+    advance("replay", 0, 1)
+    return topics.replay(platform, source)
+
+
+@operation("POST", "/sources/{source}/resume", Role.DEVELOPER, noted="Source")
+def resume_topic(platform: Platform, source: str, start: str = "") -> Data:
+    """Continues reading a topic that has stopped."""
+    return topics.resume(platform, source, start)
