@@ -41,9 +41,10 @@ from tondo.app.resources import commands as resources
 from tondo.app.runs.commands import runs, training, tuning
 from tondo.app.starter.commands import init
 from tondo.app.streams import commands as streams
-from tondo.app.surface import bench, demo
 from tondo.app.terminal.output import note
 from tondo.app.terminal.repeated_options import repeated_option_warnings
+from tondo.examples.bench import command as bench
+from tondo.examples.demo import command as demo
 from tondo.features.boundary import Unexpected, is_from_user_code, summary_of, wrapped
 from tondo.features.errors import is_transient
 

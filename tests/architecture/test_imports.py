@@ -105,19 +105,19 @@ ONLY_HERE_MAY = {
     "app/installation/postgres": {"psycopg"},
     "app/installation/postgres_link": {"psycopg"},
     "app/llm/service/trials": {"bastioncorpus", "faker"},
-    "app/demo/plain": {"xgboost"},
+    "examples/demo/plain": {"xgboost"},
     "app/starter/service/draft/trial_model": {"xgboost"},
     "app/backup/service/copying": {"lmdb"},
-    "app/bench/arms/mlflow_registry": {"mlflow"},
-    "app/bench/arms/nothing_mlserver": {"mlserver"},
-    "app/bench/arms/own_server": {"fastapi", "joblib", "pandas"},
-    "app/bench/pipelines": {"joblib", "sklearn"},
-    "app/bench/synthetic_topic": {"fastavro"},
+    "examples/bench/arms/mlflow_registry": {"mlflow"},
+    "examples/bench/arms/nothing_mlserver": {"mlserver"},
+    "examples/bench/arms/own_server": {"fastapi", "joblib", "pandas"},
+    "examples/bench/pipelines": {"joblib", "sklearn"},
+    "examples/bench/synthetic_topic": {"fastavro"},
     "app/api/tracking/server": {"a2wsgi", "mlflow"},
     "app/models/service/given_model": {"mlflow"},
-    "app/bench/arms/feast_join": {"feast", "pandas"},
-    "app/bench/console": {"playwright"},
-    "app/bench/": {
+    "examples/bench/arms/feast_join": {"feast", "pandas"},
+    "examples/bench/console": {"playwright"},
+    "examples/bench/": {
         "duckdb",
         "onnxruntime",
         "optuna",
@@ -177,7 +177,7 @@ def test_nothing_is_pickled(all_modules: list[Any]) -> None:
         module.path
         for module in all_modules
         if forbidden & {imported.split(".")[0] for imported in module.imports()}
-        and not module.path.startswith("app/bench/")  # baselines are as people write them
+        and not module.path.startswith("examples/bench/")  # baselines are as people write them
     ]
     assert guilty == [
         "training/package/own_code/estimator.py",
@@ -192,7 +192,7 @@ def test_only_compose_chooses_implementations(modules: list[Any]) -> None:
         f"{module.path} imports {name}"
         for module in modules
         if module.room in {"actors", "app", "serving"}
-        and not module.path.startswith(("app/bench/", "app/installation/compose"))
+        and not module.path.startswith(("examples/bench/", "app/installation/compose"))
         for name in module.imports()
         if name.startswith(IMPLEMENTATIONS)
     ]

@@ -11,8 +11,15 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 import pytest
 
 from tests.installation import wait_until
-from tondo.app.bench.gateway import Arm, model_server, read_streams
-from tondo.app.bench.load import OpenLoop, Target, build_client, closed_loop, open_loop, under_load
+from tondo.examples.bench.gateway import Arm, model_server, read_streams
+from tondo.examples.bench.load import (
+    OpenLoop,
+    Target,
+    build_client,
+    closed_loop,
+    open_loop,
+    under_load,
+)
 
 pytestmark = pytest.mark.thorough
 

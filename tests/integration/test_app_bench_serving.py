@@ -8,11 +8,11 @@ import numpy as np
 import psutil
 import pytest
 
-from tondo.app.bench.load import build_client
-from tondo.app.bench.replica_load import flood, two_tiers
-from tondo.app.bench.rows import by_format, with_entities, with_features
-from tondo.app.bench.serving import sustained
-from tondo.app.bench.synthetic_features import flights_plan, request_rows
+from tondo.examples.bench.load import build_client
+from tondo.examples.bench.replica_load import flood, two_tiers
+from tondo.examples.bench.rows import by_format, with_entities, with_features
+from tondo.examples.bench.serving import sustained
+from tondo.examples.bench.synthetic_features import flights_plan, request_rows
 from tondo.training.package import matrix_columns
 
 REQUESTS = 4_000

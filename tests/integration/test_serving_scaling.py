@@ -15,9 +15,9 @@ import pytest
 
 from tests.installation import wait_until
 from tondo.app.access.keys import ensure_operator_key
-from tondo.app.bench.synthetic_replicas import write_installation
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.installation.compose import platform_at
+from tondo.examples.bench.synthetic_replicas import write_installation
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(400)]
 MODEL = "tier-1"

@@ -6,7 +6,6 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from tondo.app.bench.experiments import METRICS, drift, false_alarms
 from tondo.app.experiments.policy.statistics import (
     adjusted,
     difference,
@@ -20,6 +19,7 @@ from tondo.app.experiments.policy.statistics import (
 )
 from tondo.app.experiments.service.comparing import BETTER, OPEN, WORSE, Comparison, decide
 from tondo.app.experiments.service.deciding import adapted_shares, best_probabilities
+from tondo.examples.bench.experiments import METRICS, drift, false_alarms
 
 ALPHA = 0.05
 MIXTURE = mixture_for(10_000, ALPHA)

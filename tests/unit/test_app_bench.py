@@ -12,12 +12,12 @@ import pytest
 
 from tests.conftest import ROOT, Tondo
 from tests.unit.conftest import BODY
-from tondo.app.bench.load import Target
-from tondo.app.bench.point_in_time import compare
-from tondo.app.bench.prediction_parts import by_part, steps
-from tondo.app.bench.registry import BASELINES, run_bench
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import open_platform
+from tondo.examples.bench.load import Target
+from tondo.examples.bench.point_in_time import compare
+from tondo.examples.bench.prediction_parts import by_part, steps
+from tondo.examples.bench.registry import BASELINES, run_bench
 
 
 @pytest.mark.parametrize(

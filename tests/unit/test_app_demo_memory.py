@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tondo.app.demo.memory import memory_of_all, peak_memory
+from tondo.examples.demo.memory import memory_of_all, peak_memory
 
 MEBIBYTES = 1 << 20
 HOLD = "held = b'x' * (64 << 20); print('ready', flush=True); input()"

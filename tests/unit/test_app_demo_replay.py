@@ -9,11 +9,11 @@ import orjson
 import pytest
 
 from tests.memory_log import MemoryLog
-from tondo.app.demo.replay import ReplayClock, Replayed, append, period_after, play
-from tondo.app.demo.stage import NEW_YEAR, NOVEMBER, Period
-from tondo.app.demo.traffic import Answer, Body, answer_of, tally
 from tondo.app.errors import BadInput
 from tondo.app.times import written
+from tondo.examples.demo.replay import ReplayClock, Replayed, append, period_after, play
+from tondo.examples.demo.stage import NEW_YEAR, NOVEMBER, Period
+from tondo.examples.demo.traffic import Answer, Body, answer_of, tally
 from tondo.examples.flights.replay import Event, Request, Turn
 
 DAY, HOUR = 86_400_000_000, 3_600_000_000

@@ -10,9 +10,12 @@ import orjson
 import pytest
 
 from tondo.app.catalog.resources import Status, Stored, make
-from tondo.app.demo.learn import trained
-from tondo.app.demo.online import Materialized, serves
-from tondo.app.demo.report import (
+from tondo.app.errors import BadInput, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
+from tondo.examples.demo.learn import trained
+from tondo.examples.demo.online import Materialized, serves
+from tondo.examples.demo.report import (
     Report,
     Step,
     as_markdown,
@@ -20,13 +23,10 @@ from tondo.app.demo.report import (
     failed,
     write_report,
 )
-from tondo.app.demo.stage import NOVEMBER, Period
-from tondo.app.demo.starting import Restarted
-from tondo.app.demo.steps import Ended, Script, run_demo
-from tondo.app.demo.verification import verified
-from tondo.app.errors import BadInput, NotFound
-from tondo.app.installation.compose import Platform
-from tondo.app.installation.settings import load_settings
+from tondo.examples.demo.stage import NOVEMBER, Period
+from tondo.examples.demo.starting import Restarted
+from tondo.examples.demo.steps import Ended, Script, run_demo
+from tondo.examples.demo.verification import verified
 
 GOOD = Step("flights ingested", True, ("1,000 rows", "weather 26,115"), 2.5, {"rows": 1000})
 BAD = Step("served features verified", False, ("3 mismatches",), 1.0, {"mismatches": 3})

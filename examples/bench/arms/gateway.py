@@ -1,0 +1,117 @@
+"""The Serve applications of the gateway's benchmark: a raw echo, and our gateway."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from tondo.app.cluster.service.ports import free_port
+from tondo.examples.bench.arms.echo import echo
+from tondo.examples.bench.processes import HOST
+from tondo.features.child_process import importing_tondo
+from tondo.genai_gateway.assembly import GatewayParts, open_gateway
+from tondo.genai_gateway.clock import SystemClock
+from tondo.genai_gateway.config import read_config
+from tondo.genai_gateway.http import GatewayApp
+from tondo.genai_gateway.keys import Caller, Doorkeeper, FixedKeys, Limits
+from tondo.genai_gateway.on_ray import RayLedger, RayMeters, find_ledger
+from tondo.genai_gateway.records.metrics import MetricsRecorder
+from tondo.serving.environment import serve_environment
+from tondo.serving.web.response_buffering import answer_in_one_write
+from tondo.serving.web.shell import FastLane
+
+KEY = "bench-key"
+MODELS = {"m": "/64/20", "short": "/8/20", "burst": "/64/0"}
+"""Public names, with the number of words and the interval (ms) of their streams."""
+_NAMESPACE = "tondo-bench"
+
+
+class RawEcho:
+    """The minimal Serve application."""
+
+    def __init__(self) -> None:
+        FastLane.open(echo)
+
+    def __serve_build_asgi_app__(self) -> object:
+        """The application that Serve mounts."""
+        return echo
+
+
+def build(upstream: str, replica: str) -> GatewayApp:
+    """Builds our gateway behind a key, limits, a budget and pattern guardrails.
+
+    Serve calls this in the replica's process.
+    """
+    clock, metrics = SystemClock(), MetricsRecorder(RayMeters())
+    keys = FixedKeys({KEY: Caller("bench", "bench", limits=Limits(1e6, 10**9, 10**12))})
+    parts = GatewayParts(
+        replica=replica,
+        doorkeeper=Doorkeeper(keys, clock),
+        ledger=RayLedger(find_ledger(_NAMESPACE)),
+        recorders=(metrics,),
+        clock=clock,
+        every_second=(metrics.flush,),
+    )
+    app = open_gateway(read_config(_config(upstream)), parts)
+    answer_in_one_write()
+    FastLane.open(app)
+    return app
+
+
+def _config(upstream: str) -> dict[str, Any]:
+    return {
+        "providers": {
+            name: {"schema": "openai", "base_url": upstream + path, "private": True}
+            for name, path in MODELS.items()
+        },
+        "models": {
+            name: {"targets": [{"provider": name, "model": "bench"}], "policy": "patterns"}
+            for name in MODELS
+        },
+        "prices": {
+            name: {"input_usd_per_million": 1, "output_usd_per_million": 2} for name in MODELS
+        },
+        "projects": {"bench": {"usd_per_month": 1e6, "requests_per_minute": 10**9}},
+        "policies": {
+            "patterns": {"steps": [{"step": "secrets", "action": "refuse"}, {"step": "pii"}]}
+        },
+    }
+
+
+@contextmanager
+def echo_and_gateway(folder: Path, upstream: str) -> Iterator[str]:
+    """Runs the echo and our gateway on a separate Ray, one replica each; yields their address."""
+    import ray
+    from ray import serve
+
+    from tondo.genai_gateway.on_ray import deploy, start_ledger
+
+    port, first, before = free_port(), free_port(), dict(os.environ)
+    os.environ.update(
+        importing_tondo(os.environ)
+        | serve_environment(
+            str(folder),
+            metrics_port=free_port(),
+            stats_port=free_port(),
+            fallback_ports=(free_port(), free_port()),
+            ports=(first, first + 200),
+        )
+    )
+    os.environ.pop("RAY_ADDRESS", None)
+    try:
+        ray.init(address="local", num_cpus=8, include_dashboard=False, log_to_driver=False)
+        serve.start(http_options={"host": HOST, "port": port})
+        deployment = serve.deployment(name="Echo", ray_actor_options={"num_cpus": 0.5})
+        serve.run(deployment(serve.ingress()(RawEcho)).bind(), name="echo", route_prefix="/echo")
+        start_ledger(folder / "ledger.db", _NAMESPACE)
+        deploy(partial(build, upstream))
+        yield f"http://{HOST}:{port}"
+    finally:
+        serve.shutdown()
+        ray.shutdown()
+        os.environ.clear()
+        os.environ.update(before)

@@ -1,0 +1,48 @@
+"""A complete replica of the installation at TONDO_HOME, on uvicorn without Ray Serve and HAProxy.
+
+python -m tondo.examples.bench.arms.replica PORT
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+
+import uvicorn
+
+from tondo.app.cluster.service.replica import make_replica
+from tondo.app.installation.compose import open_platform
+from tondo.serving.monitoring.metrics import NO_LABELS
+from tondo.serving.replica import settle
+from tondo.serving.web.response_buffering import answer_in_one_write
+from tondo.serving.web.shell import FastLane
+
+
+class NoExporter:
+    """Discards all metrics."""
+
+    def count(self, name: str, amount: int, labels: Mapping[str, str]) -> None:
+        """Does nothing."""
+
+    def observe(self, name: str, values: Sequence[float], labels: Mapping[str, str]) -> None:
+        """Does nothing."""
+
+    def level(self, name: str, value: float, labels: Mapping[str, str] = NO_LABELS) -> None:
+        """Does nothing."""
+
+
+def main(port: int) -> None:
+    """Serves until the process ends."""
+    answer_in_one_write()
+    replica = make_replica(open_platform(), NoExporter())
+    replica.start()
+    settle()
+    FastLane.open(replica.http)
+    try:
+        uvicorn.run(replica.app, port=port, access_log=False, log_level="warning")
+    finally:
+        replica.close()
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]))

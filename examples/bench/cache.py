@@ -1,0 +1,141 @@
+"""Compares the hit rate of the feature caches with theory, on a simulated clock.
+
+Requests run through the production code, without Redis and Ray: two replicas with an L1 each, their
+shared L2, and a feature-cache actor in front of a store in memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from tondo.app.capacity.service.caches import kept
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.report import Json, checked_size, report
+from tondo.features import Entity, FeatureService, FeatureView, Source, count
+from tondo.features.algebra.state import EntityState
+from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.durations import SECOND
+from tondo.features.keys import key_bytes
+from tondo.features.library import Library
+from tondo.features.online.materialize import view_id
+from tondo.features.online.memory import MemoryStore
+from tondo.features.online.reader import FeatureReader
+from tondo.features.online.store import Found, OnlineReads, Version
+from tondo.features.online.tiers import CachedReads, MemoryTier, shared_life
+from tondo.features.plan import resolve
+from tondo.features.testing import ManualClock
+
+SEED = 11
+ENTITIES, EXPONENT = 50_000, 1.1
+REQUESTS = {100: 150_000, 500: 150_000, 2_000: 600_000, 10_000: 150_000}
+"""Requests by rate per second; with more of them, the result is closer to the theory."""
+L1_US, SHARED_US = 60 * SECOND, 300 * SECOND
+_START = 1_000_000 * SECOND
+_MOMENT_US = SECOND // 5
+_ENTITY = Entity("entity", key="entity", type=int)
+_SOURCE = Source("seen", table="lake.seen", event_time="at", schema={"entity": int, "at": "time"})
+
+Array = np.ndarray[Any, Any]
+
+
+class CountingStore(MemoryStore):
+    """Counts its reads."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.reads = 0
+
+    def read(self, entities: Sequence[tuple[str, bytes]], at: int) -> list[Found]:
+        """Reads from memory."""
+        self.reads += len(entities)
+        return super().read(entities, at)
+
+
+class ReadPath:
+    """A store with all entities of a view, and two replicas that read it through all caches."""
+
+    def __init__(self) -> None:
+        self.clock, self.store = ManualClock(_START), CountingStore()
+        view = FeatureView("seen", entity=_ENTITY, source=_SOURCE, features={"n": count()})
+        plan = resolve(Library.from_definitions([view, FeatureService("seen", [view])]), "seen")
+        version = Version(view_id(view), 1, 0)
+        cell = EntityState(ViewAlgebra(view).slots).pack()
+        self.keys = [key_bytes([entity]) or b"" for entity in range(ENTITIES)]
+        self.store.write_tail(version, ((key, cell) for key in self.keys))
+        self.store.publish(version)
+        actor, shared = self._cached(self.store, "cache actor"), MemoryTier(self.clock)
+        self.replicas = [
+            FeatureReader(plan, self._cached(actor, "L2", shared), cache_us=L1_US, clock=self.clock)
+            for _ in range(2)
+        ]
+
+    def _cached(self, below: OnlineReads, name: str, tier: MemoryTier | None = None) -> CachedReads:
+        tier = tier or MemoryTier(self.clock)
+        return CachedReads(below, tier, self.clock, name=name, life_us=SHARED_US)
+
+    def read(self, replica: int, entity: int) -> tuple[str, int]:
+        """Sends one request; returns the tier that answered and the answer's age (µs)."""
+        (served,) = self.replicas[replica].read([{"entity": entity}], [self.clock.now()])
+        return served.tiers["seen"]
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Measures all rates; ``size`` is the number of requests at each of them."""
+    shares, hits, expected, oldest = _shares(), dict[int, float](), dict[int, float](), 0
+    requests = {
+        rate: checked_size(size, default, 1_000, "requests") for rate, default in REQUESTS.items()
+    }
+    for rate in REQUESTS:
+        hits[rate], age = _hit_rate(shares, rate, requests[rate])
+        expected[rate] = float((shares * kept(shares * rate, SHARED_US / SECOND)).sum())
+        oldest = max(oldest, age)
+    return report(
+        "cache",
+        seed=SEED,
+        baseline="Σ p·λT/(1+λT), the hit rate of a cache with room for all, T = 300 s",
+        values={
+            **{f"hit_rate_{rate}": round(hits[rate], 4) for rate in REQUESTS},
+            **{f"expected_hit_rate_{rate}": round(expected[rate], 4) for rate in REQUESTS},
+            "max_age_s": round(oldest / SECOND, 3),
+            "requests": sum(requests.values()),
+            "entities": ENTITIES,
+            "started_from": "the formula's stationary state",
+        },
+        ratios={f"hit_rate_vs_formula_{rate}": hits[rate] / expected[rate] for rate in REQUESTS},
+        packages=("numpy",),
+    )
+
+
+def _shares() -> Array:
+    """The share of each entity in all requests, by Zipf's law."""
+    weights = np.arange(1, ENTITIES + 1) ** -EXPONENT
+    shares: Array = weights / weights.sum()
+    return shares
+
+
+def _hit_rate(shares: Array, rate: int, requests: int) -> tuple[float, int]:
+    """The share of requests that did not reach the store, and the age of the oldest answer (µs)."""
+    random, path = np.random.default_rng([SEED, rate]), ReadPath()
+    _fill(path, random, shares, rate)
+    path.store.reads = 0
+    entities = random.choice(ENTITIES, requests, p=shares).tolist()
+    moments = _START + (random.exponential(SECOND / rate, requests).cumsum()).astype(np.int64)
+    replicas, oldest = random.integers(0, 2, requests).tolist(), 0
+    for now, replica, entity in zip(moments.tolist(), replicas, entities, strict=True):
+        path.clock.set(now)
+        oldest = max(oldest, path.read(replica, entity)[1])
+    return 1 - path.store.reads / requests, oldest
+
+
+def _fill(path: ReadPath, random: np.random.Generator, shares: Array, rate: int) -> None:
+    """Fills the caches as after a long time, with a random age for each cached entity."""
+    lives = np.array([shared_life(SHARED_US, key) for key in path.keys])
+    is_in = random.random(ENTITIES) < kept(shares * rate, lives / SECOND)
+    ages = (random.random(ENTITIES) * lives / _MOMENT_US).astype(np.int64) * _MOMENT_US
+    for age in np.unique(ages)[::-1].tolist():
+        path.clock.set(_START - age)
+        rows = [{"entity": entity} for entity in np.flatnonzero((ages == age) & is_in).tolist()]
+        path.replicas[age // _MOMENT_US % 2].read(rows, [path.clock.now()] * len(rows))

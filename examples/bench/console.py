@@ -1,0 +1,235 @@
+"""Opens the console's pages of a platform with thousands of models and features.
+
+The pages come from the control API in a process of its own, as on a cluster, but without Ray. They
+are also painted by a browser, if Playwright and Chromium are installed. If a platform with the
+flights example runs, the CPU time of its predictions is measured with and without viewers.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import multiprocessing
+import shutil
+import socket
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+
+import httpx
+import numpy as np
+import psutil
+
+from tondo.app.catalog.changes import Put
+from tondo.app.catalog.resources import Resource, make, of_definition
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.compose import Platform, platform_at
+from tondo.examples.bench.cpu import cost, cpu_s, serving_processes
+from tondo.examples.bench.deployed import deployed_target
+from tondo.examples.bench.load import OpenLoop, build_client, open_loop
+from tondo.examples.bench.processes import HOST
+from tondo.examples.bench.report import Json, checked_size, report
+from tondo.features import Entity, FeatureService, FeatureView, Source, col, hours, mean
+from tondo.training.gallery import Metric, ModelVersion
+
+MODELS, OF_VIEW, _MODELS_OF_VIEW = 5_000, 20, 5
+_TIMES, _LEAST = 20, 2
+"""How often each page is opened; less often with fewer models."""
+_HOME = "/api/console"
+_PAGES = {
+    "home": "",
+    "deployments": "/deployments",
+    "a deployment": "/deployments/bench.model_0",
+    "models": "/models",
+    "models with a condition": "/models?find=auc>0.7",
+    "a model": "/models/bench.model_0:1",
+    "features": "/features",
+    "features with words": "/features?text=mean+view_17",
+    "a feature view": "/features/view_0",
+    "lineage": "/lineage?of=feature/view_0:mean_3h",
+    "trainings": "/runs",
+    "changes": "/changes",
+}
+_PAINT = "performance.getEntriesByName('first-contentful-paint')[0]?.startTime"
+_LOAD = OpenLoop(rate=100.0, requests=1_500)
+_TURNS, _VIEWERS, _EVERY_S = 3, 5, 5.0
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Measures every page with ``size`` models, and with one; there are four features for each."""
+    models = checked_size(size, MODELS, 1, "models")
+    times = max(_LEAST, _TIMES * models // MODELS)
+    full, small = (_measured(count, times) for count in (models, 1))
+    cluster = platform.cluster()
+    prediction = None if cluster is None else _cost_of_viewers(platform, cluster)
+    return report(
+        "console",
+        seed=0,
+        baseline="the same pages with one model",
+        values={
+            "models": models,
+            "features": max(1, models // _MODELS_OF_VIEW) * OF_VIEW,
+            **full,
+            "prediction": prediction,
+        },
+        ratios={
+            **{
+                name: full["pages"][name]["median_ms"] / page["median_ms"]
+                for name, page in small["pages"].items()
+            },
+            "memory": full["memory_mb"] / small["memory_mb"],
+            "prediction": None if prediction is None else prediction["ratio"],
+        },
+    )
+
+
+def fill(platform: Platform, models: int) -> None:
+    """Creates models with a version and a deployment each, and four features for each."""
+    with platform.catalog_writer("bench console") as catalog:
+        catalog.write([Put(resource, 0) for resource in _resources(models)], "bench")
+    with platform.gallery_writer("bench console") as gallery:
+        for number in range(models):
+            name = f"bench.model_{number}"
+            metrics = (Metric("auc", 0.5 + number % 50 / 100, "test"),)
+            gallery.create(
+                ModelVersion(name, f"{number:064x}", name, metrics=metrics, primary_metric="auc")
+            )
+            gallery.move_alias(name, "champion", 1, None, actor="bench")
+
+
+def _resources(models: int) -> Iterator[Resource]:
+    views, card = max(1, models // _MODELS_OF_VIEW), Entity("card", key="card")
+    schema = {"card": str, "amount": float, "at": "time"}
+    source = Source("payments", table="lake.payments", event_time="at", schema=schema)
+    features = {f"mean_{n + 1}h": mean(col("amount")).over(hours(n + 1)) for n in range(OF_VIEW)}
+    yield make("Project", "bench", {})
+    yield from (of_definition(card), of_definition(source))
+    for number in range(views):
+        view = FeatureView(f"view_{number}", entity=card, source=source, features=features)
+        service = FeatureService(f"service_{number}", [view])
+        yield from (of_definition(view), of_definition(service))
+    for number in range(models):
+        name, about = f"bench.model_{number}", {"owner": "bench", "project": "bench"}
+        yield make("ModelFamily", name, {"service": f"service_{number % views}"}, **about)
+        yield make("Deployment", name, {"family": name}, **about)
+
+
+def _measured(models: int, times: int) -> Json:
+    with tempfile.TemporaryDirectory() as folder:
+        platform = platform_at(Path(folder))
+        fill(platform, models)
+        key = platform.keys().create("bench", role="operator")
+        with _served(platform) as (url, process), _client(url, key) as client:
+            pages = {name: _timed(client, path, process, times) for name, path in _PAGES.items()}
+            painted = _painted(url, key, max(_LEAST, times // 5))
+            memory = round(process.memory_info().rss / 2**20, 1)
+    return {"pages": pages, "first_paint_ms": painted, "memory_mb": memory}
+
+
+def _client(url: str, key: str) -> httpx.Client:
+    headers = {"Authorization": f"Bearer {key}"}
+    return httpx.Client(base_url=url, headers=headers, timeout=120, trust_env=False)
+
+
+def _timed(client: httpx.Client, path: str, server: psutil.Process, times: int) -> Json:
+    """How long the whole page takes to arrive, after a first time that fills caches.
+
+    Other load on the machine hardly affects the server's CPU time.
+    """
+    client.get(f"{_HOME}{path}").raise_for_status()
+    times_ms, before = [], cpu_s([server])
+    for _ in range(times):
+        began = time.perf_counter()
+        client.get(f"{_HOME}{path}").raise_for_status()
+        times_ms.append(1_000 * (time.perf_counter() - began))
+    return {
+        "median_ms": round(float(np.median(times_ms)), 1),
+        "p95_ms": round(float(np.quantile(times_ms, 0.95)), 1),
+        "cpu_ms": round(1_000 * (cpu_s([server]) - before) / times, 1),
+    }
+
+
+def _painted(url: str, key: str, times: int) -> Json | None:
+    """The median time until a browser has painted each page, from the click on."""
+    chromium = shutil.which("chromium")
+    if chromium is None or importlib.util.find_spec("playwright") is None:
+        return None
+    from playwright.sync_api import sync_playwright
+
+    medians = {}
+    with sync_playwright() as driver:
+        browser = driver.chromium.launch(executable_path=chromium)
+        page = browser.new_page(
+            base_url=url, extra_http_headers={"Authorization": f"Bearer {key}"}, bypass_csp=True
+        )
+        for name, path in _PAGES.items():
+            times_ms = []
+            for _ in range(times):
+                page.goto(f"{_HOME}{path}")
+                times_ms.append(page.wait_for_function(_PAINT).json_value())
+            medians[name] = round(float(np.median(times_ms)), 1)
+        browser.close()
+    return medians
+
+
+@contextmanager
+def _served(platform: Platform) -> Iterator[tuple[str, psutil.Process]]:
+    """The control API in a process of its own, with its address."""
+    with socket.create_server((HOST, 0)) as listening:
+        # A fresh interpreter, so that its memory is that of a server alone.
+        process = multiprocessing.get_context("spawn").Process(
+            target=_serve, args=(platform.home.root, listening), daemon=True
+        )
+        process.start()
+        try:
+            yield f"http://{HOST}:{listening.getsockname()[1]}", psutil.Process(process.pid)
+        finally:
+            process.terminate()
+            process.join()
+
+
+def _serve(home: Path, listening: socket.socket) -> None:
+    import uvicorn
+
+    from tondo.app.api.application import build_app
+
+    server = uvicorn.Server(uvicorn.Config(build_app(platform_at(home)), log_level="warning"))
+    server.run(sockets=[listening])
+
+
+def _cost_of_viewers(platform: Platform, cluster: Cluster) -> Json:
+    """The CPU time of a prediction with and without viewers of the home page, in turns."""
+    target, groups = deployed_target(platform), serving_processes(cluster)
+    times_us: dict[bool, list[float]] = {False: [], True: []}
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
+        client = build_client(Path(folder))
+        for has_viewers in (False, True) * _TURNS:
+            with _viewers(cluster.http, target.key) if has_viewers else nullcontext():
+                spent = cost(lambda: open_loop(client, target, _LOAD), groups)
+            times_us[has_viewers].append(sum(spent.us_per_answer(group) for group in groups))
+    alone, seen = (round(float(np.median(times)), 1) for times in times_us.values())
+    return {"alone_us": alone, "with_viewers_us": seen, "ratio": round(seen / alone, 3)}
+
+
+@contextmanager
+def _viewers(url: str, key: str) -> Iterator[None]:
+    """People with the home page open, which loads itself again every few seconds."""
+    stop = threading.Event()
+
+    def view() -> None:
+        with _client(url, key) as client:
+            while not stop.is_set():
+                client.get(_HOME).raise_for_status()
+                stop.wait(_EVERY_S)
+
+    threads = [threading.Thread(target=view) for _ in range(_VIEWERS)]
+    for thread in threads:
+        thread.start()
+    try:
+        yield
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()

@@ -1,0 +1,141 @@
+"""Measures how often experiments and drift checks raise false alarms, and what they find.
+
+Both run beside the usual practice: a t-test that is repeated while the data come in, and the rule
+that a population stability index (PSI) above 0.1 is drift.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Mapping
+from statistics import NormalDist
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+
+from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Floats, mixture_for, p_values
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.report import Json, checked_size, report
+from tondo.serving.monitoring import Histogram, check, psi
+from tondo.serving.monitoring.drift import chi_square_quantile
+
+SEED = 17
+RUNS = 10_000
+UNITS, FIRST = 10_000, 100
+"""The units of each arm, and after how many the tests begin."""
+ALPHA, DAYS, EFFECT = 0.05, 14, 0.1
+ROWS, SHIFTS = (100, 200, 1_000, 100_000), (0.0, 0.25, 0.5, 1.0)
+_TOGETHER = 100
+_BINS = 10
+
+Draw = Callable[[np.random.Generator, tuple[int, int]], Floats]
+METRICS: Mapping[str, Draw] = {
+    "normal": lambda random, shape: random.normal(size=shape),
+    "rate_of_5_percent": lambda random, shape: (random.random(shape) < 0.05).astype(np.float64),
+    "revenue_of_10_percent": lambda random, shape: np.where(
+        random.random(shape) < 0.1, random.lognormal(3, 1, shape), 0.0
+    ),
+}
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Runs the benchmark with so many simulated experiments, 10,000 by default."""
+    runs = checked_size(size, RUNS, 100, "experiments")
+    random = np.random.default_rng(SEED)
+    alike = {name: false_alarms(random, draw, runs) for name, draw in METRICS.items()}
+    worst = {test: max(shares[test] for shares in alike.values()) for test in alike["normal"]}
+    return report(
+        "experiments",
+        seed=SEED,
+        baseline="a t-test at every look; drift where PSI > 0.1",
+        values={
+            "runs": runs,
+            "units_per_arm": UNITS,
+            "alpha": ALPHA,
+            "false_alarms": alike,
+            "sound_assignments_called_broken": called_broken(np.random.default_rng(SEED), runs),
+            "units_until_found": _until_found(random, min(runs, 500)),
+            "drift": [drift(random, runs, *case) for case in itertools.product(SHIFTS, ROWS)],
+        },
+        ratios={"false_alarms": worst["always_valid"] / worst["t_test_at_every_unit"]},
+        packages=("numpy",),
+    )
+
+
+def false_alarms(random: np.random.Generator, draw: Draw, runs: int) -> dict[str, float]:
+    """The share of experiments without an effect in which each test ever finds one."""
+    alarms = np.zeros(3)
+    for done in range(0, runs, _TOGETHER):
+        scores, units = _scores(random, draw, min(_TOGETHER, runs - done))
+        beyond = np.abs(scores) > _critical()
+        valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
+        alarms += [each.any(axis=1).sum() for each in (valid, beyond, beyond[:, _daily(beyond)])]
+    names = ("always_valid", "t_test_at_every_unit", f"t_test_on_{DAYS}_days")
+    return dict(zip(names, (alarms / runs).round(4).tolist(), strict=True))
+
+
+def called_broken(random: np.random.Generator, runs: int) -> dict[str, float]:
+    """The share of experiments with two equal arms whose sample ratio ever looks broken."""
+    limit, broken = chi_square_quantile(BROKEN_BELOW, 1), np.zeros(2)
+    units = np.arange(1.0, 2 * UNITS + 1)
+    for done in range(0, runs, _TOGETHER):
+        first = random.integers(0, 2, (min(_TOGETHER, runs - done), len(units))).cumsum(axis=1)
+        beyond = ((2 * first - units) ** 2 / units > limit)[:, 2 * FIRST - 1 :]
+        broken += [each.any(axis=1).sum() for each in (beyond, beyond[:, _daily(beyond)])]
+    names = ("looked_at_every_unit", f"looked_on_{DAYS}_days")
+    return dict(zip(names, (broken / runs).round(4).tolist(), strict=True))
+
+
+def drift(random: np.random.Generator, runs: int, shift: float, rows: int) -> dict[str, Any]:
+    """How often a normal column that moved by ``shift`` standard deviations counts as drifted."""
+    edges = tuple(NormalDist().inv_cdf(k / _BINS) for k in range(1, _BINS))
+    below = [0.0, *(NormalDist(shift).cdf(edge) for edge in edges), 1.0]
+    before = random.multinomial(rows, [1 / _BINS] * _BINS, runs)
+    after = random.multinomial(rows, np.diff(below), runs)
+    ours = usual = 0
+    for counts in zip(before.tolist(), after.tolist(), strict=True):
+        old, new = (Histogram(edges, tuple(count)) for count in counts)
+        ours += bool(check({"x": old}, {"x": new}).drifted)
+        usual += psi(old, new) > 0.1
+    return {"shift": shift, "rows": rows, "drifted": ours / runs, "psi_above_0.1": usual / runs}
+
+
+def _until_found(random: np.random.Generator, runs: int) -> dict[str, float]:
+    """The median units of each arm until an effect of 0.1 standard deviations is found.
+
+    The t-test needs a size that is planned for this effect (80 % power) and looks only once.
+    """
+    scores, units = _scores(random, METRICS["normal"], runs, EFFECT)
+    valid = p_values(scores, units, mixture_for(UNITS, ALPHA)) <= ALPHA
+    first = np.where(valid.any(axis=1), valid.argmax(axis=1) + FIRST, np.inf)
+    planned = 2 * ((_critical() + NormalDist().inv_cdf(0.8)) / EFFECT) ** 2
+    return {"always_valid": float(np.median(first)), "t_test_of_planned_size": round(planned)}
+
+
+def _scores(
+    random: np.random.Generator, draw: Draw, runs: int, effect: float = 0.0
+) -> tuple[Floats, Floats]:
+    """The difference of two arms in standard errors after each pair of units, from the first test.
+
+    Also returns the units of both arms together.
+    """
+    count = np.arange(1.0, UNITS + 1)
+    means, variances = [], []
+    for plus in (0.0, effect):
+        values = draw(random, (runs, UNITS)) + plus
+        mean = values.cumsum(axis=1) / count
+        squares = (values**2).cumsum(axis=1) / count
+        means.append(mean[:, FIRST - 1 :])
+        variances.append((squares - mean**2)[:, FIRST - 1 :] / (count[FIRST - 1 :] - 1))
+    error = np.sqrt(np.maximum(sum(variances), 1e-300))
+    return (means[1] - means[0]) / error, 2 * count[FIRST - 1 :]
+
+
+def _daily(looks: npt.NDArray[np.bool_]) -> npt.NDArray[np.int64]:
+    """The looks of someone who looks once a day."""
+    return np.linspace(0, looks.shape[1] - 1, DAYS).astype(np.int64)
+
+
+def _critical() -> float:
+    return NormalDist().inv_cdf(1 - ALPHA / 2)

@@ -1,0 +1,216 @@
+"""Joins the example's year of flights with all features, and compares every value with SQL.
+
+The SQL is tuned to the data: every report arrives a fixed time after its event, so a window is the
+difference of two running sums, each found by an ASOF join.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.app.projects.service.loading.paths import load_library
+from tondo.examples.bench.report import Json, measured
+from tondo.examples.demo.stage import PROJECT, SOURCES
+from tondo.examples.flights.prepare import write_sources
+from tondo.features.batch.join import join_in_memory
+from tondo.features.dtypes import as_dtype
+from tondo.features.plan import ServicePlan, resolve
+
+_REFS = (
+    "carrier_delay:*,origin_congestion:*,route_delay:*,tail_history:last_delay,"
+    "tail_history:minutes_since_landing,tail_history:landings_24h,tail_history:delay_mean_24h,"
+    "airport_weather:*"
+)
+_MINUTE, _HOUR = 60_000_000, 3_600_000_000
+_REPORTED = 5 * _MINUTE
+"""How long after a departure or landing its report arrives."""
+_LAST_LANDING = ("arr_delay", "landed_at")
+_WEATHER = ("temp", "dewp", "humid", "wind_speed", "wind_gust", "precip", "pressure", "visib")
+
+
+@dataclass(frozen=True, slots=True)
+class _WindowedView:
+    """A view over windows: its keys, its events, and the columns for each width in hours.
+
+    The columns are a count, a mean, and the share above 15 minutes; those without a name are left
+    out.
+    """
+
+    name: str
+    keys: tuple[str, ...]
+    events: str
+    columns: Mapping[int, tuple[str, str, str]]
+
+
+_WINDOWED_VIEWS = (
+    _WindowedView("carrier_delay", ("carrier",), "landings", {
+        3: ("flights_3h", "delay_mean_3h", "late_share_3h"),
+        24: ("flights_24h", "delay_mean_24h", "late_share_24h"),
+        168: ("", "delay_mean_7d", "late_share_7d"),
+    }),
+    _WindowedView("origin_congestion", ("origin",), "departures", {
+        1: ("departures_1h", "dep_delay_mean_1h", "late_share_1h"),
+    }),
+    _WindowedView("route_delay", ("origin", "dest"), "landings", {
+        24: ("flights_24h", "delay_mean_24h", ""),
+        168: ("", "delay_mean_7d", "late_share_7d"),
+    }),
+    _WindowedView("tail_history", ("tailnum",), "landings", {
+        24: ("landings_24h", "delay_mean_24h", ""),
+    }),
+)  # fmt: skip
+_TIME_AND_DELAY = {
+    "landings": ("landed_at", "arr_delay"),
+    "departures": ("departed_at", "dep_delay"),
+}
+
+
+def join_flights() -> tuple[Json, float]:
+    """Joins every flight of the year both ways. Raises AssertionError for any difference.
+
+    Returns the values for the report, and the ratio of our time to DuckDB's.
+    """
+    plan = resolve(load_library(PROJECT), _REFS)
+    with tempfile.TemporaryDirectory() as folder:
+        files = write_sources(Path(folder))
+        tables = {name: pq.read_table(files[name]) for name in SOURCES}
+    spine = tables["flights"].select(["carrier", "origin", "dest", "tailnum", "departed_at"])
+    joined, ours = measured(lambda: join_in_memory(plan, tables, spine, "departed_at"))
+    expected, seconds = _in_sql(tables, spine)
+    values = {
+        "flights_rows": spine.num_rows,
+        "flights_features": len(plan.outputs),
+        "flights_values_compared": _compare(plan, joined, expected),
+        "flights_mismatches": 0,
+        "flights_rows_per_s": round(spine.num_rows / ours.seconds),
+        "flights_duckdb_rows_per_s": round(spine.num_rows / seconds),
+        "flights_peak_memory_bytes": ours.peak_memory_bytes,
+    }
+    return values, ours.seconds / seconds
+
+
+def _in_sql(tables: Mapping[str, pa.Table], spine: pa.Table) -> tuple[dict[str, pa.Array], float]:
+    """The columns as DuckDB computes them, and the seconds that it took."""
+    columns: dict[str, pa.Array] = {}
+    seconds = 0.0
+    with duckdb.connect() as connection:
+        for name, table in tables.items():
+            _load(connection, name, table)
+        _load(connection, "spine", spine.append_column("n", pa.array(range(spine.num_rows))))
+        for view, sql in _statements():
+            result, cost = measured(connection.sql(sql).to_arrow_table)
+            seconds += cost.seconds
+            result = result.sort_by("n").drop_columns(["n"])
+            for name, column in zip(result.column_names, result.columns, strict=True):
+                columns[f"{view}__{name}"] = column.combine_chunks()
+    return columns, seconds
+
+
+def _load(connection: Any, name: str, table: pa.Table) -> None:
+    """Copies a table into DuckDB, with times in µs; not measured."""
+    columns = {
+        field.name: as_dtype(table.column(field.name), "time").cast(pa.int64())
+        if pa.types.is_timestamp(field.type)
+        else table.column(field.name)
+        for field in table.schema
+    }
+    connection.register("source", pa.table(columns))
+    connection.execute(f"create table {name} as select * from source")
+    connection.unregister("source")
+
+
+def _statements() -> list[tuple[str, str]]:
+    """A query for each view, with its columns and ``n``, the row of the spine."""
+    landings = _latest_sql("landings", "tailnum", "landed_at", _REPORTED, 168, _LAST_LANDING)
+    weather = _latest_sql("weather", "origin", "observed_at", _HOUR, 6, _WEATHER)
+    return [
+        *((view.name, _windows_sql(view)) for view in _WINDOWED_VIEWS),
+        ("tail_history", landings),
+        ("airport_weather", weather),
+    ]
+
+
+def _windows_sql(view: _WindowedView) -> str:
+    keys, (time, delay) = ", ".join(view.keys), _TIME_AND_DELAY[view.events]
+    running = f"""
+        select {keys}, t, sum(c) over w as c, sum(cx) over w as cx, sum(x) over w as x,
+               sum(late) over w as late
+        from (select {keys}, {time} as t, count(*) as c, count({delay}) as cx,
+                     coalesce(sum({delay}), 0) as x,
+                     count(*) filter (where {delay} > 15) as late
+              from {view.events} group by all)
+        window w as (partition by {keys} order by t rows unbounded preceding)"""
+    columns, joins = ["s.n"], [_asof("u", view.keys, f"s.departed_at > u.t + {_REPORTED}")]
+    for hours, names in view.columns.items():
+        hop = _HOUR if hours >= 24 else 5 * _MINUTE
+        start = f"(s.departed_at - {hours * _HOUR}) // {hop} * {hop}"
+        joins.append(_asof(f"l{hours}", view.keys, f"{start} > l{hours}.t"))
+        columns += _window_columns(names, f"l{hours}", view.keys)
+    if view.name == "carrier_delay":
+        columns.append("delay_mean_3h - delay_mean_24h as trend")
+    query = f"select {', '.join(columns)} from spine s {' '.join(joins)}"
+    return f"with running as materialized ({running}) {query}"
+
+
+def _asof(name: str, keys: tuple[str, ...], later: str) -> str:
+    equal = " and ".join(f"s.{key} = {name}.{key}" for key in keys)
+    return f"asof left join running {name} on {equal} and {later}"
+
+
+def _window_columns(names: tuple[str, str, str], low: str, keys: tuple[str, ...]) -> list[str]:
+    def between(column: str) -> str:
+        return f"(coalesce(u.{column}, 0) - coalesce({low}.{column}, 0))"
+
+    has_keys = " and ".join(f"s.{key} is not null" for key in keys)
+    expressions = (
+        f"case when {has_keys} then {between('c')} end",
+        f"{between('x')} / nullif({between('cx')}, 0)",
+        f"{between('late')} / nullif({between('cx')}, 0)",
+    )
+    return [f"{sql} as {name}" for name, sql in zip(names, expressions, strict=True) if name]
+
+
+def _latest_sql(
+    events: str, key: str, time: str, lag: int, ttl_h: int, columns: tuple[str, ...]
+) -> str:
+    """The last non-null value of each column, unless it is more than ``ttl_h`` hours old."""
+    q, shown, joins = "s.departed_at", ["s.n"], []
+    for name in columns:
+        value = f"case when {q} - {name}_.t <= {ttl_h * _HOUR} then {name}_.x end"
+        if name == "landed_at":
+            shown.append(f"({q} - {value}) / 1e6 / 60.0 as minutes_since_landing")
+        else:
+            shown.append(f"{value} as {'last_delay' if name == 'arr_delay' else name}")
+        side = f"(select {key}, {time} as t, max({name}) as x from {events} where {name} is not null group by all)"  # noqa: E501
+        joins.append(
+            f"asof left join {side} {name}_ on s.{key} = {name}_.{key} and {q} > {name}_.t + {lag}"
+        )
+    return f"select {', '.join(shown)} from spine s {' '.join(joins)}"
+
+
+def _compare(plan: ServicePlan, joined: pa.Table, expected: Mapping[str, pa.Array]) -> int:
+    """Compares all values exactly; returns their number. Raises AssertionError if one differs."""
+    for output in plan.outputs:
+        ours = _floats(joined.column(output.column).combine_chunks())
+        theirs = _floats(expected[output.column])
+        differs = ~((ours == theirs) | (np.isnan(ours) & np.isnan(theirs)))
+        if differs.any():
+            row = int(np.argmax(differs))
+            raise AssertionError(
+                f"{output.column}: {int(differs.sum())} values differ, the first in row {row}: "
+                f"{ours[row]} is not {theirs[row]}"
+            )
+    return len(plan.outputs) * len(joined)
+
+
+def _floats(column: pa.Array) -> np.ndarray[Any, np.dtype[np.float64]]:
+    return np.asarray(column.cast(pa.float64()).to_numpy(zero_copy_only=False))

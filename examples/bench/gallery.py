@@ -1,0 +1,273 @@
+"""Fills the model registry with the versions of a large company, and searches them.
+
+Creators work at the same time, through the commands of the control plane.
+"""
+
+from __future__ import annotations
+
+import random
+import sqlite3
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import numpy as np
+
+from tondo.app.catalog.changes import Put
+from tondo.app.catalog.deployment_status import Verdict
+from tondo.app.catalog.resources import make
+from tondo.app.catalog.store import Catalog
+from tondo.app.cluster.service.loop.plane import ControlPlane
+from tondo.app.cluster.service.loop.world import MemoryWorld
+from tondo.app.control.service import ControlService
+from tondo.app.errors import NotFound, TondoError, Unavailable
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.deployed import switching
+from tondo.examples.bench.processes import finished
+from tondo.examples.bench.report import Json, checked_size, measured, report
+from tondo.features.clock import SystemClock
+from tondo.serving.models.desired import DesiredState
+from tondo.training.artifacts import LocalArtifacts
+from tondo.training.gallery import (
+    Condition,
+    Lineage,
+    Metric,
+    ModelVersion,
+    Search,
+    SqliteGallery,
+    to_data,
+)
+from tondo.training.gallery.database import Database
+from tondo.training.gallery.database_file import SqliteFile
+from tondo.training.gallery.sql import SqlGallery
+
+SEED = 5
+VERSIONS, PER_FAMILY, CREATORS = 200_000, 40, 64
+PAGE = 50
+_TEAMS, _TABLES, _LABELLED = 20, 25, 50
+_SEARCHES, _BARE, _MLFLOW_VERSIONS = 200, 1_000, 1_000
+_MLFLOW = Path(__file__).parent / "arms" / "mlflow_registry.py"
+_NO_MLFLOW = "not measured: bench.mlflow_python names no interpreter that has mlflow"
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Creates ``size`` versions at the same time, then searches them in every way.
+
+    If the settings name no interpreter with MLflow, the ratios to it are null. If the platform
+    serves the example's model, deployments and rollbacks are measured on it.
+    """
+    versions = checked_size(size, VERSIONS, 1_000, "versions")
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
+        catalog, gallery_file = Path(folder, "catalog.db"), Path(folder, "gallery.db")
+        created = create_versions(SqliteFile(catalog), SqliteFile(gallery_file), versions)
+        bare = _bare(Path(folder) / "bare.db")
+        with SqliteGallery(gallery_file, SystemClock(), read_only=True) as gallery:
+            times_ms, cost = measured(lambda: _search(gallery, versions))
+        stored = gallery_file.stat().st_size
+        resync_s = _resynchronisation_s(Path(folder) / "loop", versions // PER_FAMILY)
+    mlflow_python = platform.settings.bench.mlflow_python
+    command = [mlflow_python, str(_MLFLOW), str(_MLFLOW_VERSIONS), str(CREATORS)]
+    mlflow = finished("MLflow", command) if mlflow_python else {}
+    try:
+        switched: Json | str = switching(platform)
+    except (NotFound, Unavailable) as error:
+        switched = f"not measured: {error.what}"
+
+    def vs_mlflow(ours: float, name: str) -> float | None:
+        return ours / mlflow[name] if mlflow else None
+
+    return report(
+        "gallery",
+        seed=SEED,
+        baseline="a bare SQLite table with one commit per version; MLflow with 1,000 versions",
+        values={
+            "versions": versions,
+            "creators": CREATORS,
+            **created,
+            "bare_creations_per_s": round(bare),
+            **{name: round(ms, 2) for name, ms in times_ms.items()},
+            "search_memory_bytes": cost.added_memory_bytes,
+            "bytes_per_version": stored // versions,
+            "mlflow": mlflow or _NO_MLFLOW,
+            "resync_deployments": versions // PER_FAMILY,
+            "resync_s": round(resync_s, 2),
+            "switching": switched,
+        },
+        ratios={
+            "creations_vs_bare_table": created["creations_per_s"] / bare,
+            "creations_vs_mlflow": vs_mlflow(created["creations_per_s"], "creations_per_s"),
+            "label_search_vs_mlflow": vs_mlflow(times_ms["label_p99_ms"], "label_p99_ms"),
+        },
+        packages=("numpy",),
+    )
+
+
+def create_versions(catalog_at: Database, gallery_at: Database, versions: int) -> Json:
+    """Creates all versions through the commands of the control plane."""
+    clock, families = SystemClock(), versions // PER_FAMILY
+    with Catalog(catalog_at, clock) as catalog, SqlGallery(gallery_at, clock) as gallery:
+        service = ControlService(catalog, gallery, dict)
+
+        started = time.perf_counter()
+        with ThreadPoolExecutor(CREATORS) as pool:
+            results = list(pool.map(lambda n: _create(service, n, families), range(versions)))
+        seconds = time.perf_counter() - started
+    names = {name for name in results if name is not None}
+    counts, last = Counter(family for family, _ in names), dict(sorted(names))
+    return {
+        "errors": results.count(None),
+        "missing_numbers": sum(last[family] - count for family, count in counts.items()),
+        "creations_per_s": round(len(names) / seconds),
+    }
+
+
+def _create(service: ControlService, number: int, families: int) -> tuple[str, int] | None:
+    """The name of a new version, some of which get a label; None if that fails."""
+    try:
+        created = service.ask("create_version", {"draft": to_data(_draft(number, families))})
+        name = {"family": created["family"], "version": created["version"]}
+        if number % _LABELLED == 0:
+            labels = {"team": f"team{number // _LABELLED % _TEAMS}"}
+            service.ask("label_version", {**name, "labels": labels})
+    except TondoError:
+        return None
+    return created["family"], created["version"]
+
+
+def _draft(number: int, families: int) -> ModelVersion:
+    """A version with the metrics, parameters and lineage of a usual one."""
+    chance, family = random.Random(number), number % families
+    metrics = (Metric(name, chance.random()) for name in ("auc", "logloss", "accuracy", "recall"))
+    place = number // families
+    lineage = Lineage(
+        run_id=f"run-{number}",
+        code_digest=f"{chance.getrandbits(128):032x}",
+        parameters={"max_depth": chance.randint(3, 9), "eta": chance.random(), "rounds": 100},
+        training_set=f"set-{number}",
+        snapshots={f"lake.table{family % _TABLES}": chance.getrandbits(62)},
+        features={f"view{family % _TABLES}": f"{family:012x}"},
+        parents=(place,) if place else (),
+    )
+    return ModelVersion(
+        family=family_name(family),
+        digest=f"{chance.getrandbits(256):064x}",
+        service=f"service{family % _TABLES}",
+        metrics=tuple(metrics),
+        primary_metric="auc",
+        lineage=lineage,
+        framework="xgboost",
+        inputs={"features": [f"feature{n}" for n in range(30)]},
+        owner=f"owner{family % _TEAMS}",
+    )
+
+
+def family_name(number: int) -> str:
+    """The name of a family, by its number."""
+    return f"project{number % 100}.family{number}"
+
+
+def _bare(path: Path) -> float:
+    """Inserts per second into a table without anything else, each on disk before the next."""
+    content = bytes(2_000)
+    with closing(sqlite3.connect(path, isolation_level=None)) as db:
+        for setting in ("journal_mode = WAL", "synchronous = FULL"):
+            db.execute(f"PRAGMA {setting}")
+        db.execute(
+            "CREATE TABLE versions (family, version, content, PRIMARY KEY (family, version))"
+        )
+        started = time.perf_counter()
+        for number in range(_BARE):
+            db.execute("INSERT INTO versions VALUES ('bare', ?, ?)", (number, content))
+        return _BARE / (time.perf_counter() - started)
+
+
+def _search(gallery: SqliteGallery, versions: int) -> dict[str, float]:
+    """The 99th percentile of the time for a page, in ms, for each kind of search.
+
+    The CPU time is given, too, since it hardly depends on the load of the machine.
+    """
+    families, chance = versions // PER_FAMILY, random.Random(SEED)
+
+    def having(name: str, value: str) -> Search:
+        return Search((Condition(name, "=", value),), limit=PAGE)
+
+    def family() -> str:
+        return family_name(chance.randrange(families))
+
+    def above() -> Condition:
+        return Condition("auc", ">", chance.uniform(0, 0.95))
+
+    kinds: dict[str, Callable[[], Search]] = {
+        "page": lambda: Search(limit=PAGE, after=(family(), chance.randint(2, PER_FAMILY))),
+        "family": lambda: having("family", family()),
+        "label": lambda: having("team", f"team{chance.randrange(_TEAMS)}"),
+        "metric": lambda: Search((above(),), "auc", limit=PAGE),
+        "newest_by_metric": lambda: Search((above(),), limit=PAGE),
+        "table": lambda: having("table", f"lake.table{chance.randrange(_TABLES)}"),
+        "fingerprint": lambda: having("fingerprint", f"{chance.randrange(families):012x}"),
+        "run": lambda: having("run", f"run-{chance.randrange(versions)}"),
+        "parent": lambda: having("parent", f"{family()}:{chance.randint(1, PER_FAMILY - 1)}"),
+    }
+    times_ms: dict[str, float] = {}
+    for name, search in kinds.items():
+        wall, cpu = np.percentile([_timed(gallery, search()) for _ in range(_SEARCHES)], 99, axis=0)
+        times_ms |= {f"{name}_p99_ms": float(wall) * 1e3, f"{name}_cpu_p99_ms": float(cpu) * 1e3}
+    return times_ms
+
+
+def _timed(gallery: SqliteGallery, search: Search) -> tuple[float, float]:
+    """The seconds that a search takes, and those for which it computes."""
+    started, computed = time.perf_counter(), time.thread_time()
+    if not gallery.search(search):
+        raise AssertionError(f"nothing was found by {search}")
+    return time.perf_counter() - started, time.thread_time() - computed
+
+
+class _TimedWorld(MemoryWorld):
+    """Replicas in memory that note when they got their models."""
+
+    loaded_at = 0.0
+
+    def push(self, state: DesiredState) -> None:
+        """Loads the state into every replica."""
+        super().push(state)
+        self.loaded_at = time.perf_counter()
+
+
+def _resynchronisation_s(folder: Path, deployments: int) -> float:
+    """The seconds of the control loop from a restart of all replicas until they have all models.
+
+    The replicas are in memory and load at once, so this is the time of the loop alone.
+    """
+    clock, world = SystemClock(), _TimedWorld()
+    artifacts, package = LocalArtifacts(folder / "artifacts"), folder / "package"
+    package.mkdir(parents=True)
+    names = [f"bench.m{number}" for number in range(deployments)]
+    with (
+        Catalog(folder / "catalog.db", clock) as catalog,
+        SqliteGallery(folder / "gallery.db", clock) as gallery,
+    ):
+        for name in names:
+            (package / "model").write_text(name)
+            gallery.create(ModelVersion(name, artifacts.put(package), "service"))
+        catalog.write([Put(make("Deployment", n, {"family": n, "version": 1}), 0) for n in names])
+        plane = ControlPlane(
+            catalog,
+            gallery,
+            artifacts,
+            world,
+            lambda family, candidate: Verdict(),
+            clock=clock,
+            state_file=folder / "serving.json",
+        )
+        plane.step()
+        world.forget()
+        started = time.perf_counter()
+        plane.step()
+    replicas = world.replicas() or ()
+    assert all(len(replica) == deployments for replica in replicas), "a replica lacks models"
+    return world.loaded_at - started

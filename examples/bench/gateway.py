@@ -1,0 +1,223 @@
+"""Compares the gateway's overhead with a raw Serve echo and with LiteLLM's proxy.
+
+All arms call one local model server without latency, in the same run, with the same clients in C.
+Our gateway has a key, limits, a budget and pattern guardrails; LiteLLM has a key. The echo measures
+Serve alone: it calls no model server, so that call counts as overhead of our gateway.
+"""
+
+from __future__ import annotations
+
+import json
+import statistics
+import sys
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+import psutil
+
+from tondo.app.cluster.service.ports import free_port
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.arms.gateway import KEY, MODELS, echo_and_gateway
+from tondo.examples.bench.cpu import Group, cpu_s, replicas_of
+from tondo.examples.bench.load import MOST, OpenLoop, Target, build_client, closed_loop, open_loop
+from tondo.examples.bench.processes import HOST, family_of, running
+from tondo.examples.bench.report import Json, checked_size, report
+from tondo.genai_gateway.on_ray import APP
+
+AT_ONCE = 128
+STREAMS = 10_000
+_ROUNDS = 5
+_SECONDS = 10.0
+_SPREAD_S = 0.2
+_CHAT = "/chat/completions"
+_NO_LITELLM = "not measured: bench.litellm_python names no interpreter that has litellm[proxy]"
+_TEXT = "Please tell me about the weather in Paris in spring, and what one should wear in April."
+_MESSAGES = [
+    {"role": "system", "content": "You are a helpful assistant that answers briefly."},
+    {"role": "user", "content": _TEXT},
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Arm:
+    """The address of one arm, and its processes."""
+
+    url: str
+    processes: Group = ()
+
+    def target(self, model: str = "m", *, stream: bool = False) -> Target:
+        """A request for a complete answer, or for a stream."""
+        request = {"model": model, "max_tokens": 100, "messages": _MESSAGES, "stream": stream}
+        return Target(self.url, [json.dumps(request).encode()], KEY)
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Measures every arm; ``size`` is the number of streams for the memory measurement.
+
+    If the settings name no interpreter with LiteLLM's proxy, its ratios are null.
+    """
+    streams = checked_size(size, STREAMS, 2 * AT_ONCE, "streams")
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
+        folder = Path(scratch)
+        client = build_client(folder)
+        with _arms(folder, platform.settings.bench.litellm_python) as arms:
+            requests = _interleaved(client, arms)
+            values = {
+                "requests": requests,
+                **_added(requests),
+                **_streamed(client, arms),
+                **_memory(client, arms["ours"], streams),
+                "litellm": "measured" if "litellm" in arms else _NO_LITELLM,
+            }
+    return report(
+        "gateway",
+        seed=0,
+        baseline="a raw Serve echo; LiteLLM's proxy",
+        values=values,
+        ratios=_ratios(requests),
+        packages=("ray",),
+    )
+
+
+@contextmanager
+def _arms(folder: Path, litellm_python: str) -> Iterator[dict[str, Arm]]:
+    """Runs all arms."""
+    with ExitStack() as stack:
+        upstream = stack.enter_context(model_server())
+        serve = stack.enter_context(echo_and_gateway(folder, upstream))
+        processes = family_of(psutil.Process())
+        arms = {
+            "direct": Arm(f"{upstream}{MODELS['m']}{_CHAT}"),
+            "echo": Arm(f"{serve}/echo", replicas_of(processes, "echo")),
+            "ours": Arm(f"{serve}/llm/v1{_CHAT}", replicas_of(processes, APP)),
+        }
+        if litellm_python:
+            arms["litellm"] = stack.enter_context(_litellm(litellm_python, upstream, folder))
+        yield arms
+
+
+@contextmanager
+def model_server() -> Iterator[str]:
+    """Runs the local model server in its own process; yields its address."""
+    port = free_port()
+    url = f"http://{HOST}:{port}"
+    command = [sys.executable, "-m", "tondo.examples.bench.arms.model_server", str(port)]
+    with running(command, f"{url}/0/0{_CHAT}"):
+        yield url
+
+
+@contextmanager
+def _litellm(python: str, upstream: str, folder: Path) -> Iterator[Arm]:
+    """Runs LiteLLM's proxy from its own environment, with a key."""
+    port, config = free_port(), folder / "litellm.yaml"
+    server = {"model": "openai/bench", "api_base": upstream + MODELS["m"], "api_key": "none"}
+    settings = {
+        "model_list": [{"model_name": "m", "litellm_params": server}],
+        "general_settings": {"master_key": KEY},
+        "litellm_settings": {"telemetry": False},
+    }
+    config.write_text(json.dumps(settings))
+    command = [python, "-E", "-m", "litellm.proxy.proxy_cli", "--config", str(config)]
+    command += ["--host", HOST, "--port", str(port)]
+    url, variables = f"http://{HOST}:{port}", {"LITELLM_LOCAL_MODEL_COST_MAP": "True"}
+    with running(command, f"{url}/", LITELLM_LOG="ERROR", **variables) as process:
+        yield Arm(f"{url}/v1{_CHAT}", family_of(process))
+
+
+def _interleaved(client: Path, arms: Mapping[str, Arm]) -> dict[str, Json]:
+    """Measures the arms in turn for several rounds, so that other load affects all equally.
+
+    Returns the medians of each arm.
+    """
+    rounds = [{name: _loaded(client, arm) for name, arm in arms.items()} for _ in range(_ROUNDS)]
+    return {
+        name: {
+            key: round(statistics.median(each[name][key] for each in rounds), 1)
+            for key in rounds[0][name]
+        }
+        for name in arms
+    }
+
+
+def _loaded(client: Path, arm: Arm) -> dict[str, float]:
+    """Measures one arm with one connection, then with several."""
+    target, seconds = arm.target(), _SECONDS / _ROUNDS
+    closed_loop(client, target, MOST, 0.2)
+    one, before = closed_loop(client, target, 1, seconds), cpu_s(arm.processes)
+    many = closed_loop(client, target, MOST, seconds)
+    return {
+        "p50_us": one["p50_us"],
+        "p99_us": one["p99_us"],
+        "requests_per_s": many["requests_per_s"],
+        "cpu_us": (cpu_s(arm.processes) - before) / max(1, many["requests"]) * 1e6,
+        "errors": one["errors"] + many["errors"],
+    }
+
+
+def _added(requests: Mapping[str, Json]) -> Json:
+    """The latency that our gateway adds to a request, with one connection."""
+    ours = requests["ours"]["p50_us"]
+    return {
+        "added_median_ms": round((ours - requests["echo"]["p50_us"]) / 1_000, 3),
+        "added_median_over_direct_ms": round((ours - requests["direct"]["p50_us"]) / 1_000, 3),
+    }
+
+
+def _streamed(client: Path, arms: Mapping[str, Arm]) -> Json:
+    """Measures concurrent streams of 64 words at 20 ms: the complete ones, and added delays."""
+    streams = {
+        name: read_streams(client, arm, "m", 2 * AT_ONCE)
+        for name, arm in arms.items()
+        if name != "echo"
+    }
+    ours, direct = streams["ours"], streams["direct"]
+    first = {
+        "8 words": read_streams(client, arms["ours"], "short", AT_ONCE, at_once=8, words=8),
+        "64 words": read_streams(client, arms["ours"], "m", 16, at_once=8),
+    }
+    return {
+        "streams": AT_ONCE if ours["whole"] == ours["requests"] else 0,
+        "inter_token_p99_ms": round((ours["gap_p99_us"] - direct["gap_p99_us"]) / 1_000, 2),
+        "first_token_ms": {
+            length: round(read["first_p50_us"] / 1_000, 2) for length, read in first.items()
+        },
+        "streaming": streams,
+    }
+
+
+def read_streams(
+    client: Path, arm: Arm, model: str, streams: int, at_once: int = AT_ONCE, words: int = 64
+) -> Json:
+    """Reads streams; ``whole`` ones are complete.
+
+    Streams start at random times, so that their words do not arrive all at once.
+    """
+    load = OpenLoop(at_once / _SPREAD_S, streams, at_once, words)
+    return open_loop(client, arm.target(model, stream=True), load)
+
+
+def _memory(client: Path, ours: Arm, streams: int) -> Json:
+    """The gateway's memory after a fifth of the streams, and after all."""
+    fifth, sizes = streams // 5, []
+    for count in (fifth, streams - fifth):
+        read = read_streams(client, ours, "burst", count)
+        if read["whole"] < count:
+            return {"memory_mb": f"{count - read['whole']} of {count} streams were incomplete"}
+        sizes.append(sum(process.memory_info().rss for process in ours.processes))
+    return {
+        "memory_mb": [round(size / 1e6, 1) for size in sizes],
+        "memory_bytes_per_stream": round((sizes[1] - sizes[0]) / (streams - fifth)),
+    }
+
+
+def _ratios(requests: Mapping[str, Json]) -> dict[str, float | None]:
+    """The ratios ours ÷ theirs of requests per second and of CPU time."""
+    ours, litellm = requests["ours"], requests.get("litellm")
+    return {
+        "throughput_vs_echo": ours["requests_per_s"] / requests["echo"]["requests_per_s"],
+        "throughput_vs_litellm": litellm and ours["requests_per_s"] / litellm["requests_per_s"],
+        "cpu_vs_litellm": litellm and ours["cpu_us"] / litellm["cpu_us"],
+    }

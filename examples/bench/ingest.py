@@ -1,0 +1,191 @@
+"""Measures ingestion of files into the lake, compared with plain pyarrow, and its memory use.
+
+The baseline reads a clean Parquet file and writes it again with the same compression. It does not
+sort the rows, hash the file or commit anything. ``checks_share`` is the share of the time that goes
+into checking types and times: reading with the checks takes longer than pyarrow reading the same
+pieces. The memory for a large file is compared with that for a million rows.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Iterator
+from itertools import chain
+from pathlib import Path
+from statistics import median
+
+import numpy as np
+import orjson
+import pyarrow as pa
+import pyarrow.csv as csv
+import pyarrow.parquet as pq
+
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.report import Json, checked_size, in_new_process, measured, report
+from tondo.features import Source
+from tondo.features.clock import SystemClock
+from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.offline.ingest import Screen, ingest
+from tondo.features.reading.files import data_files
+from tondo.features.reading.piece import PIECE_ROWS
+from tondo.features.reading.table import TypedRows
+
+SEED = 2013
+ROWS, MILLION = 10_000_000, 1_000_000
+ROUNDS, PROCESSES = 7, 3
+"""The number of repetitions for times and for memory; the report has the medians."""
+_PART_ROWS = 250_000
+_SECOND = 1_000_000
+_SOURCE = Source(
+    "payments",
+    table="lake.payments",
+    event_time="paid_at",
+    schema={
+        "payment": int,
+        "card": str,
+        "shop": str,
+        "amount": float,
+        "refund": bool,
+        "paid_at": "time",
+    },
+)
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Runs all parts; ``size`` is the number of rows of the large file.
+
+    The ratio of memory is null up to a million rows. Raises BadInput below 1,000 rows.
+    """
+    rows = checked_size(size, ROWS, 1_000, "rows")
+    few = min(rows, MILLION)
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
+        file = write_payments(Path(folder, "few.parquet"), few)
+        rounds = [_round(file) for _ in range(ROUNDS)]
+        texts = {
+            "csv": _seconds(_ingest, _as_csv(file)),
+            "ndjson": _seconds(_ingest, _as_ndjson(file)),
+        }
+        memory, large = _peak_memory(file), None
+        if rows > few:
+            large = _peak_memory(write_payments(Path(folder, "many.parquet"), rows))
+    seconds = {part: median(each[part] for each in rounds) for part in rounds[0]}
+    times = [each["ingest"] / each["pyarrow"] for each in rounds]
+    checks = [(each["checked"] - each["read"]) / each["ingest"] for each in rounds]
+    return report(
+        "ingest",
+        seed=SEED,
+        baseline="pyarrow, reading the same file and writing it again",
+        values={
+            "rows": rows,
+            "rows_per_s_parquet": round(few / seconds["ingest"]),
+            **{f"rows_per_s_{kind}": round(few / took) for kind, took in texts.items()},
+            **{f"{part}_seconds": round(took, 3) for part, took in seconds.items()},
+            "time_vs_pyarrow_by_round": [round(ratio, 3) for ratio in times],
+            "checks_share_by_round": [round(ratio, 3) for ratio in checks],
+            "peak_memory_bytes": large,
+            "million_rows_peak_memory_bytes": memory,
+        },
+        ratios={
+            "time_vs_pyarrow": median(times),
+            "checks_share": median(checks),
+            "peak_memory_vs_million_rows": None if large is None else large / memory,
+        },
+        packages=("numpy", "pyarrow", "pyiceberg"),
+    )
+
+
+def write_payments(path: Path, rows: int) -> Path:
+    """Writes ``rows`` payments as Parquet, in the order in which they arrived."""
+    random = np.random.default_rng(SEED)
+    parts = (
+        _payments(random, first, min(_PART_ROWS, rows - first))
+        for first in range(0, rows, _PART_ROWS)
+    )
+    return _write(path, parts)
+
+
+def _payments(random: np.random.Generator, first: int, rows: int) -> pa.Table:
+    """One payment a second, each known up to a minute late."""
+    number = np.arange(first, first + rows)
+    paid_at = number * _SECOND - random.integers(0, 60 * _SECOND, rows)
+    return pa.table(
+        {
+            "payment": number,
+            "card": pa.array(random.integers(0, 100_000, rows)).cast(pa.string()),
+            "shop": pa.array(random.integers(0, 500, rows)).cast(pa.string()),
+            "amount": random.lognormal(3, 1, rows).round(2),
+            "refund": random.random(rows) < 0.02,
+            "paid_at": pa.array(paid_at, pa.timestamp("us", "UTC")),
+        }
+    )
+
+
+def _write(path: Path, parts: Iterator[pa.Table]) -> Path:
+    first = next(parts)
+    with pq.ParquetWriter(path, first.schema, compression="zstd") as file:
+        for part in chain([first], parts):
+            file.write_table(part)
+    return path
+
+
+def _as_csv(file: Path) -> Path:
+    path = file.with_suffix(".csv")
+    csv.write_csv(pq.read_table(file), path)
+    return path
+
+
+def _as_ndjson(file: Path) -> Path:
+    path = file.with_suffix(".ndjson")
+    with path.open("wb") as lines:
+        for piece in _pieces(file):
+            lines.writelines(
+                orjson.dumps(row, option=orjson.OPT_APPEND_NEWLINE) for row in piece.to_pylist()
+            )
+    return path
+
+
+def _round(file: Path) -> dict[str, float]:
+    """The seconds for each part; they run in turn, so that other load affects all of them."""
+    parts = {"ingest": _ingest, "pyarrow": _copy, "checked": _check, "read": _read}
+    return {name: _seconds(part, file) for name, part in parts.items()}
+
+
+def _seconds(part: Callable[[Path], None], file: Path) -> float:
+    return measured(lambda: part(file))[1].seconds
+
+
+def _ingest(file: Path) -> None:
+    with tempfile.TemporaryDirectory(dir=file.parent) as folder:
+        ingest(IcebergLake(folder), _SOURCE, [file])
+
+
+def _copy(file: Path) -> None:
+    with tempfile.TemporaryDirectory(dir=file.parent) as folder:
+        _write(Path(folder, file.name), _pieces(file))
+
+
+def _check(file: Path) -> None:
+    (data,), screen = data_files([file]), Screen(_SOURCE, SystemClock().now())
+    for rows in TypedRows.of(data, _SOURCE.columns, _SOURCE.format).tables():
+        screen.accept(rows, file.name)
+
+
+def _read(file: Path) -> None:
+    for _ in _pieces(file):
+        pass
+
+
+def _pieces(file: Path) -> Iterator[pa.Table]:
+    """The rows as pyarrow alone reads them, with the piece size and options of an ingestion."""
+    with pq.ParquetFile(file, pre_buffer=False) as opened:
+        for batch in opened.iter_batches(PIECE_ROWS):
+            yield pa.Table.from_batches([batch])
+
+
+def _peak_memory(file: Path) -> float:
+    """The bytes that ingesting a file adds to a new process; the median of several runs."""
+    return median(in_new_process(_added_memory, file) for _ in range(PROCESSES))
+
+
+def _added_memory(file: Path) -> int:
+    return measured(lambda: _ingest(file))[1].added_memory_bytes

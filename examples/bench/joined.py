@@ -1,0 +1,163 @@
+"""Measures joined sources: in batch beside two ASOF joins of DuckDB, and in a stream.
+
+``batch`` computes, for each row of a spine, the price that a user last saw, from 2 M views and half
+as many changes of prices. ``stream`` reads card payments that carry the limit of their card, beside
+the same payments without it; a tenth as many limits have changed before.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.point_in_time import compare
+from tondo.examples.bench.report import (
+    Json,
+    Measured,
+    checked_size,
+    in_new_process,
+    measured,
+    report,
+)
+from tondo.examples.bench.stream import RATE, Joined, Worker
+from tondo.examples.bench.synthetic_payments import SEED, SOURCE, VIEW, Payments
+from tondo.features import Entity, FeatureView, Library, Source, col, last, resolve
+from tondo.features.clock import SystemClock
+from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.offline.ingest import ingest
+from tondo.features.offline.join import join_local
+from tondo.features.offline.lake import source_table
+from tondo.features.offline.memory import MemoryLake
+from tondo.features.stream.embedded import EmbeddedLog
+
+EVENTS = 2_000_000
+_STREAMED, _ENTITIES = 10, 1_000
+_SPAN = 30 * 86_400_000_000
+
+ITEM, USER = Entity("item", key="item", type=int), Entity("user", key="user", type=int)
+CHANGES = Source("changes", table="lake.changes", event_time="t", bucket_by="item",
+                 schema={"item": int, "t": "time", "price": float})  # fmt: skip
+PRICES = FeatureView("prices", entity=ITEM, source=CHANGES, features={"price": last(col("price"))})
+SEEN = Source("seen", table="lake.seen", event_time="t", bucket_by="user", joins=[PRICES],
+              schema={"user": int, "item": int, "t": "time"})  # fmt: skip
+TASTE = FeatureView("taste", entity=USER, source=SEEN,
+                    features={"price": last(col("prices__price"))})  # fmt: skip
+
+LIMITS = Source("limits", table="lake.limits", stream="limits", event_time="at",
+                schema={"card": str, "limit": float, "at": "time"})  # fmt: skip
+LIMIT = FeatureView("limits", entity=VIEW.entity, source=LIMITS,
+                    features={"limit": last(col("limit"))})  # fmt: skip
+LIMITED = replace(
+    VIEW,
+    source=replace(SOURCE, joins=[LIMIT]),
+    features={**VIEW.features, "last": last(col("limits__limit"))},
+)
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Runs both parts; ``size`` is the number of events in batch. Raises BadInput below 20,000."""
+    events = checked_size(size, EVENTS, 20_000)
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
+        batch = _batch(Path(folder), events)
+        pause_s = platform.settings.stream.flush_s / 2
+        bare, _ = _stream(Path(folder, "bare"), events // _STREAMED, pause_s, VIEW)
+        joined, delays_ms = _stream(Path(folder, "joined"), events // _STREAMED, pause_s, LIMITED)
+    return report(
+        "joined",
+        seed=SEED,
+        baseline="DuckDB with two ASOF joins; the same stream without a join",
+        values={
+            "events": events,
+            "batch_tondo_seconds": round(batch["tondo"].seconds, 3),
+            "batch_duckdb_seconds": round(batch["duckdb"].seconds, 3),
+            "events_per_s": round(events // _STREAMED / joined.seconds),
+            "freshness_p99_ms": round(float(np.percentile(delays_ms, 99)), 1),
+            "freshness_events_per_s": RATE,
+        },
+        ratios={
+            "batch_time_vs_duckdb": batch["tondo"].seconds / batch["duckdb"].seconds,
+            "stream_rate_vs_no_join": bare.seconds / joined.seconds,
+        },
+        packages=("duckdb", "numpy", "pyarrow"),
+    )
+
+
+def _batch(folder: Path, events: int) -> dict[str, Measured]:
+    """Joins the same files with both engines, each in its own process, and compares the values."""
+    random = np.random.default_rng(SEED)
+
+    def table(rows: int, **keys: int) -> pa.Table:
+        times = pa.array(random.integers(0, _SPAN, rows), pa.timestamp("us", tz="UTC"))
+        return pa.table(
+            {n: random.integers(0, most, rows) for n, most in keys.items()} | {"t": times}
+        )
+
+    items, users = events // 100, events // 20
+    changes = table(events // 2, item=items)
+    changes = changes.append_column("price", pa.array(random.gamma(2.0, 20.0, len(changes))))
+    lake = IcebergLake(folder / "lake")
+    for source, rows in ((CHANGES, changes), (SEEN, table(events, user=users, item=items))):
+        pq.write_table(rows, folder / f"{source.name}.parquet")
+        ingest(lake, source, [folder / f"{source.name}.parquet"])
+    pq.write_table(table(events // 10, user=users), folder / "spine.parquet")
+    costs = {"tondo": in_new_process(_join, folder), "duckdb": in_new_process(_join_in_sql, folder)}
+    ours, theirs = (
+        pq.read_table(folder / f"{engine}.parquet").sort_by(
+            [("user", "ascending"), ("t", "ascending")]
+        )
+        for engine in costs
+    )
+    compare("price", ours.column("taste__price"), theirs.column("price"), allowed=1e-4)
+    return costs
+
+
+def _join(folder: Path) -> Measured:
+    plan, lake = resolve(Library.from_definitions([TASTE]), "taste:*"), IcebergLake(folder / "lake")
+    spine, out = folder / "spine.parquet", folder / "tondo.parquet"
+    return measured(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
+
+
+def _join_in_sql(folder: Path) -> Measured:
+    sql = f"""
+        copy (
+            with priced as (
+                select s.user, s.t, c.price from read_parquet('{folder}/seen.parquet') s
+                asof join read_parquet('{folder}/changes.parquet') c
+                on s.item = c.item and s.t > c.t)
+            select s.*, p.price from read_parquet('{folder}/spine.parquet') s
+            asof left join priced p on s.user = p.user and s.t > p.t
+        ) to '{folder}/duckdb.parquet' (format parquet, compression zstd)"""
+    with duckdb.connect() as connection:
+        return measured(lambda: connection.execute(sql))[1]
+
+
+def _stream(
+    folder: Path, events: int, pause_s: float, view: FeatureView
+) -> tuple[Measured, list[float]]:
+    """The time to bring events online, and the delays of others in an open loop, in ms."""
+    clock, lake = SystemClock(), MemoryLake()
+    payments = Payments(clock, _ENTITIES)
+    lake.create(source_table(LIMITS))
+    with (
+        EmbeddedLog(folder / "taps", 1, clock) as log,
+        EmbeddedLog(folder / "limits", 1, clock) as other,
+    ):
+        worker = Worker(folder / "worker", log, payments, pause_s, view, Joined(lake, other))
+        other.append(0, _limits(payments, events // 10))
+        done = worker.catch_up(payments.rows(events))
+        delays_ms = worker.freshness(payments, min(events, 3 * RATE))
+        worker.close()
+    return done, delays_ms
+
+
+def _limits(payments: Payments, count: int) -> list[Mapping[str, object]]:
+    rows = payments.rows(count)
+    return [{"card": row["card"], "limit": row["amount"], "at": row["at"]} for row in rows]

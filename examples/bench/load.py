@@ -1,0 +1,151 @@
+"""Runs the load generator of the HTTP benchmarks, which is in C to use little CPU."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from tondo.app.errors import Unavailable
+from tondo.examples.bench.report import Json
+
+SEED = 5
+MOST = 8
+"""The connections of a closed loop that uses all of a server."""
+_AT_ONCE = 1e6
+_IDLE = ("chrt", "-i", "0")
+
+
+@dataclass(frozen=True, slots=True)
+class Target:
+    """The address of a server, and the request bodies to send in turn."""
+
+    url: str
+    bodies: Sequence[bytes]
+    key: str = ""
+    kind: str = "application/json"
+    headers: Sequence[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class OpenLoop:
+    """Requests at random times with a mean rate per second, even if others are unanswered.
+
+    If the answers are streams, complete ones have so many ``words``.
+    """
+
+    rate: float
+    requests: int
+    connections: int = 64
+    words: int = 0
+
+    @property
+    def numbers(self) -> tuple[float, ...]:
+        """The load generator's arguments."""
+        return self.connections, self.requests / self.rate, self.rate, SEED, self.words
+
+
+def build_client(folder: Path) -> Path:
+    """Compiles the load generator; raises Unavailable if the machine has no C compiler."""
+    compiler = shutil.which("cc")
+    if compiler is None:
+        raise Unavailable("no C compiler (cc) for the load generator", "Install gcc or clang.")
+    source, client = Path(__file__).with_name("load.c"), folder / "load"
+    subprocess.run([compiler, "-O2", "-o", client, source, "-lm"], check=True)
+    return client
+
+
+def _request_bytes(target: Target, body: bytes) -> bytes:
+    """One complete HTTP request."""
+    parts = urlsplit(target.url)
+    lines = [
+        f"POST {parts.path or '/'} HTTP/1.1",
+        f"Host: {parts.netloc}",
+        *([f"Authorization: Bearer {target.key}"] if target.key else []),
+        *target.headers,
+        f"Content-Type: {target.kind}",
+        f"Content-Length: {len(body)}",
+    ]
+    return "\r\n".join([*lines, "", ""]).encode() + body
+
+
+def closed_loop(client: Path, target: Target, connections: int, seconds: float) -> Json:
+    """Measures sequential requests on each connection."""
+    with _running(client, target, (connections, seconds)) as process:
+        return _result(process)
+
+
+def closed_loops(client: Path, target: Target, seconds: float) -> dict[int, Json]:
+    """The results on one connection and on several, after a warm-up."""
+    closed_loop(client, target, MOST, 0.5)
+    return {count: closed_loop(client, target, count, seconds) for count in (1, MOST)}
+
+
+def open_loop(client: Path, target: Target, load: OpenLoop) -> Json:
+    """Measures latency from each request's due time; a request without an answer is an error."""
+    with _running(client, target, load.numbers) as process:
+        return _result(process)
+
+
+def saturated(client: Path, target: Target, requests: int, connections: int) -> Json:
+    """Measures the throughput with all requests due at once; their latencies are meaningless."""
+    return open_loop(client, target, OpenLoop(_AT_ONCE, requests, connections))
+
+
+@contextmanager
+def under_load(client: Path, target: Target, load: OpenLoop) -> Iterator[Callable[[], Json]]:
+    """Runs a load in the background; the yielded function stops it and returns its results.
+
+    It simulates clients on other machines, so it only gets the CPU time that nothing else wants.
+    """
+    with _running(client, target, load.numbers, _IDLE) as process:
+        assert process.stdout is not None
+        process.stdout.readline()  # it is connected, and no earlier signal would give results
+
+        def stop() -> Json:
+            process.send_signal(signal.SIGTERM)
+            return _result(process)
+
+        yield stop
+
+
+@contextmanager
+def _running(
+    client: Path, target: Target, numbers: Sequence[float], prefix: Sequence[str] = ()
+) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs the load generator until the end of the block."""
+    parts = urlsplit(target.url)
+    connections, seconds, *more = map(str, numbers)
+    with tempfile.NamedTemporaryFile(dir=client.parent) as file:
+        for body in target.bodies:
+            request = _request_bytes(target, body)
+            file.write(b"%d\n%s" % (len(request), request))
+        file.flush()
+        command = [
+            str(client),
+            str(parts.hostname),
+            str(parts.port),
+            connections,
+            seconds,
+            file.name,
+        ]
+        with subprocess.Popen([*prefix, *command, *more], stdout=subprocess.PIPE) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+
+def _result(process: subprocess.Popen[bytes]) -> Json:
+    output, _ = process.communicate()
+    if process.returncode:
+        raise Unavailable("the load generator failed", "Check that the server is running.")
+    measured: Json = json.loads(output)
+    return measured

@@ -1,0 +1,198 @@
+"""Serves thousands of models from one replica with memory for a quarter of them.
+
+Requests follow Zipf's law, in an open loop: Poisson arrivals, with latency from the due time. They
+go to the HTTP application of a production replica, without Ray and HAProxy. The models are one
+package of 100 trees under many names, each with its own session. Afterwards, the hottest model is
+measured alone, and while a scan requests many others once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import tempfile
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import orjson
+
+from tondo.app.cluster.service.replica import Loader
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.arms.replica import NoExporter
+from tondo.examples.bench.report import Json, checked_size, in_new_process, report, resident_bytes
+from tondo.examples.bench.synthetic_features import fill, flights_plan, request_rows
+from tondo.examples.bench.synthetic_replicas import write_model
+from tondo.features.clock import SystemClock
+from tondo.features.online.lmdb import LmdbStore
+from tondo.serving.models.cache import ModelCache
+from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.models.slots import ModelSlots
+from tondo.serving.monitoring.metrics import BatchedMetrics
+from tondo.serving.prediction_logs.buffer import NoLog
+from tondo.serving.predictor import PredictionLog, Predictor
+from tondo.serving.replica import settle
+from tondo.serving.web.access import OpenAccess
+from tondo.serving.web.shell import PredictionApp
+from tondo.training.package import validate_in_child
+from tondo.training.package.memory import give_back
+
+SEED = 28
+MODELS, EXPONENT, SHARE = 5_000, 1.1, 4
+_REQUESTS, _SCAN = 2, 0.1
+"""Requests per model: by Zipf's law, and in the scan."""
+_RATE, _SCAN_RATE = 200.0, 20.0
+_EVENTS, _LIFE_US = 20_000, 3_600_000_000
+_HOT = "model-0"
+Floats = np.ndarray[Any, np.dtype[np.float64]]
+
+
+@dataclass(frozen=True, slots=True)
+class Latencies:
+    """The latency of each request from its due time, and whether its model had to be loaded."""
+
+    ms: Floats
+    is_cold: np.ndarray[Any, np.dtype[np.bool_]]
+
+
+class ManyModels:
+    """A replica with memory for a quarter of its models, and without a log unless given one."""
+
+    def __init__(self, folder: Path, count: int, log: PredictionLog | None = None) -> None:
+        clock, plan = SystemClock(), flights_plan()
+        store = LmdbStore(folder / "online")
+        fill(store, plan, _EVENTS, clock.now())
+        package = write_model(folder / "package", plan)
+        size = validate_in_child(package.path, package.digest).resident_bytes
+        self.budget = size * count // SHARE
+        self.bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 1_000)]
+        loader = Loader(store, store, clock, cache_us=_LIFE_US, shared_us=_LIFE_US)
+        self.cache = ModelCache(loader.model, self.budget, clock, released=give_back)
+        metrics = BatchedMetrics(NoExporter())
+        predictor = Predictor(clock, log or NoLog(), metrics, self.cache)
+        self.slots = ModelSlots(predictor, self.cache, loader.service)
+        self.app = PredictionApp(predictor, OpenAccess(), metrics)
+        self.models = [
+            DesiredModel(f"model-{n}", n + 1, str(package.path), package.digest, bytes=size)
+            for n in range(count)
+        ]
+
+    def start(self) -> float:
+        """Loads the models that fit; returns the seconds."""
+        started = time.perf_counter()
+        self.slots.apply(DesiredState(tuple(self.models), (), 1))
+        return time.perf_counter() - started
+
+    async def predict(self, name: str, body: bytes) -> None:
+        """Requests one prediction over ASGI; raises RuntimeError unless the status is 200."""
+        messages: list[Any] = []
+
+        async def receive() -> dict[str, Any]:
+            return {"type": "http.request", "body": body}
+
+        async def send(message: Any) -> None:
+            messages.append(message)
+
+        path = f"/v1/models/{name}/predict"
+        scope = {"type": "http", "method": "POST", "path": path, "query_string": b"", "headers": []}
+        await self.app(scope, receive, send)
+        if messages[0]["status"] != 200:
+            raise RuntimeError(f"{name}: {messages[1]['body'].decode()}")
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Runs all parts; ``size`` is the number of models. Raises BadInput below 100."""
+    return in_new_process(measure_models, checked_size(size, MODELS, 100, "models"))
+
+
+def measure_models(count: int) -> Json:
+    """The report for a number of models; configures this process like a replica's."""
+    with tempfile.TemporaryDirectory() as folder:
+        many = ManyModels(Path(folder), count)
+        give_back()
+        before = resident_bytes()
+        start_s = many.start()
+        settle()
+        result = _measured(many, before, start_s)
+        many.slots.close()
+        return result
+
+
+def _measured(many: ManyModels, before: int, start_s: float) -> Json:
+    random = np.random.default_rng(SEED)
+    count = len(many.models)
+    weights = 1.0 / np.arange(1, count + 1) ** EXPONENT
+    drawn = random.choice(count, _REQUESTS * count, p=weights / weights.sum())
+    all_ = asyncio.run(_open_loop(many, _arrivals(random, _RATE, drawn.tolist())))
+    memory, counts = resident_bytes() - before, many.cache.counts()
+    scan = random.permutation(count)[: int(_SCAN * count)].tolist()
+    hot = _arrivals(random, _RATE, [0] * int(len(scan) * _RATE / _SCAN_RATE))
+    alone = asyncio.run(_open_loop(many, hot))
+    scanned = sorted([*hot, *_arrivals(random, _SCAN_RATE, scan)])
+    beside = asyncio.run(_open_loop(many, scanned, only=_HOT))
+    return report(
+        "models",
+        seed=SEED,
+        baseline="the hottest model, alone in the same replica",
+        values={
+            "models": count,
+            "requests": len(all_.ms),
+            "requests_per_s": _RATE,
+            "budget_bytes": many.budget,
+            "start_s": round(start_s, 2),
+            "loaded_models": counts.models,
+            "loads": counts.loads,
+            "evictions": counts.evictions,
+            "cold_share": round(float(all_.is_cold.mean()), 4),
+            "p50_ms": _percentile(all_.ms, 50),
+            "p95_ms": _percentile(all_.ms, 95),
+            "p99_ms": _percentile(all_.ms, 99),
+            "cold_p50_ms": _percentile(all_.ms[all_.is_cold], 50),
+            "cold_p99_ms": _percentile(all_.ms[all_.is_cold], 99),
+            "hot_p99_ms": _percentile(alone.ms, 99),
+            "hot_p99_during_scan_ms": _percentile(beside.ms, 99),
+        },
+        ratios={
+            "memory_vs_budget": memory / many.budget,
+            "p95_vs_hot_alone": _percentile(all_.ms, 95) / _percentile(alone.ms, 95),
+            "hot_p99_during_scan_vs_alone": _percentile(beside.ms, 99) / _percentile(alone.ms, 99),
+        },
+        packages=("onnxruntime", "numpy"),
+    )
+
+
+async def _open_loop(
+    many: ManyModels, arrivals: Sequence[tuple[float, int]], only: str = ""
+) -> Latencies:
+    """Sends each request when it is due (seconds), even if others are still unanswered.
+
+    Returns the results of all models, or only of the model ``only``.
+    """
+    latencies, cold = list[float](), list[bool]()
+    bodies, began = itertools.cycle(many.bodies), time.perf_counter()
+
+    async def predict(due: float, model: DesiredModel) -> None:
+        is_cold = many.cache.peek(model.key) is None
+        await many.predict(model.name, next(bodies))
+        if only in ("", model.name):
+            latencies.append(1e3 * (time.perf_counter() - began - due))
+            cold.append(is_cold)
+
+    async with asyncio.TaskGroup() as requests:
+        for due, number in arrivals:
+            await asyncio.sleep(began + due - time.perf_counter())
+            requests.create_task(predict(due, many.models[number]))
+    return Latencies(np.array(latencies), np.array(cold))
+
+
+def _arrivals(
+    random: np.random.Generator, rate: float, models: Sequence[int]
+) -> list[tuple[float, int]]:
+    return list(zip(np.cumsum(random.exponential(1 / rate, len(models))), models, strict=True))
+
+
+def _percentile(values: Floats, percent: float) -> float:
+    return round(float(np.percentile(values, percent)), 3) if len(values) else 0.0

@@ -1,0 +1,174 @@
+"""Measures features on servers: Cassandra and the shared cache in Redis, if the settings name them.
+
+How many servers and replicas a platform needs follows from the CPU time on both sides of the
+connection, which other load on the machine hardly changes.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from statistics import fmean
+from typing import Any
+from uuid import uuid4
+
+import numpy as np
+import psutil
+
+from tondo.app.installation.compose import cassandra_database
+from tondo.app.installation.settings import OnlineSettings
+from tondo.examples.bench.cpu import cpu_s
+from tondo.examples.bench.report import Json
+from tondo.examples.bench.synthetic_features import fill, head_cells, random_events, request_rows
+from tondo.features.clock import SystemClock
+from tondo.features.online.materialize import view_id
+from tondo.features.online.memory import MemoryStore
+from tondo.features.online.reader import FeatureReader
+from tondo.features.online.store import Head, OnlineReads, OnlineStore
+from tondo.features.online.tiers import CachedReads
+from tondo.features.plan import ServicePlan
+
+_ENTITIES, _READS, _REWRITES = 1_000, 5_000, 10
+_RATE, _SECONDS = 200, 10.0
+_WARM_UP_S = 15.0
+"""A Cassandra that has just started still compiles its hot code."""
+_DROP_S = 60.0
+_SIZED = 200
+_LIFE_US = 3_600_000_000
+_NO_CASSANDRA = "not measured: the settings name no Cassandra (TONDO_ONLINE_STORE=cassandra)"
+_NO_REDIS = "not measured: the settings name no cache (TONDO_ONLINE_CACHE_REDIS_URL)"
+Plans = Mapping[str, ServicePlan]
+"""What a request reads, by name. Two sizes show what a request costs, and what each view adds."""
+ServerTime = Callable[[], float | None]
+"""Returns the CPU seconds of a server so far, or None if they are unknown."""
+
+
+def measure_cassandra(settings: OnlineSettings, plans: Plans, events: int) -> Json:
+    """Measures reads in an open loop, then the CPU time of reads and writes, in a new keyspace.
+
+    The first plan has all views of the others. If the settings name no Cassandra, the
+    latency is null.
+    """
+    if settings.store != "cassandra":
+        return {"cassandra_p95_ms": None, "cassandra": _NO_CASSANDRA}
+    from tondo.features.online.cassandra import CassandraStore
+
+    keyspace = f"tondo_bench_{uuid4().hex[:8]}"
+    database = cassandra_database(settings.model_copy(update={"cassandra_keyspace": keyspace}))
+    try:
+        store = CassandraStore(database, clock=SystemClock())
+        plan = next(iter(plans.values()))
+        fill(store, plan, events, SystemClock().now())
+        _open_loop(plan, store, _WARM_UP_S)
+        latencies_ms = _open_loop(plan, store, _SECONDS)
+        values = {
+            "cassandra": f"{_RATE} requests/s, open loop",
+            "cassandra_p50_ms": round(float(np.percentile(latencies_ms, 50)), 2),
+            "cassandra_p95_ms": round(float(np.percentile(latencies_ms, 95)), 2),
+        }
+        for name, each in plans.items():
+            values |= _read_costs(f"cassandra_{name}", each, store, lambda: _listener_s(settings))
+        return values | _write_costs(plan, store, lambda: _listener_s(settings), events)
+    finally:
+        database.session.execute(f"DROP KEYSPACE IF EXISTS {keyspace}", timeout=_DROP_S)
+
+
+def _open_loop(plan: ServicePlan, store: OnlineReads, seconds: float) -> list[float]:
+    """The milliseconds from each request's due time to its answer."""
+    clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
+    reader = FeatureReader(plan, store, cache_us=0, clock=clock)
+    started = time.perf_counter() + 0.05
+
+    def read(number: int) -> float:
+        due = started + number / _RATE
+        time.sleep(max(0.0, due - time.perf_counter()))
+        reader.read([rows[number % len(rows)]], [clock.now()])
+        return 1_000 * (time.perf_counter() - due)
+
+    with ThreadPoolExecutor(16) as threads:
+        return list(threads.map(read, range(int(seconds * _RATE))))
+
+
+def _listener_s(settings: OnlineSettings) -> float | None:
+    """The CPU seconds of the process on this machine that listens on Cassandra's port, if any."""
+    for process in psutil.process_iter():
+        try:
+            sockets: Sequence[Any] = process.net_connections("tcp")
+            ports = {socket.laddr.port for socket in sockets if socket.status == "LISTEN"}
+            if settings.cassandra_port in ports:
+                return cpu_s([process])
+        except psutil.Error:
+            continue
+    return None
+
+
+def measure_cache(settings: OnlineSettings, plans: Plans, events: int) -> Json:
+    """Reads that the shared cache in Redis answers; the reason if the settings name none."""
+    if not settings.cache_redis_url:
+        return {"redis_cache": _NO_REDIS}
+    from tondo.features.online.redis import RedisOptions, RedisTier, connect
+
+    password_file = settings.cache_redis_password_file
+    client = connect(RedisOptions(settings.cache_redis_url, settings.deadline_s, password_file))
+
+    def redis_s() -> float:
+        times: Any = client.info("cpu")
+        return float(times["used_cpu_user"] + times["used_cpu_sys"])
+
+    values: Json = {"redis_cache": "reads that it answers"}
+    for name, plan in plans.items():
+        store, clock = MemoryStore(), SystemClock()
+        fill(store, plan, events, clock.now())
+        prefix = f"tondo-bench-{uuid4().hex[:8]}"
+        tier = RedisTier(client, prefix=prefix)
+        try:
+            cached = CachedReads(store, tier, clock, name="L2", life_us=_LIFE_US)
+            values |= _read_costs(f"redis_cache_{name}", plan, cached, redis_s)
+            keys = islice(client.scan_iter(f"{prefix}*", count=_SIZED), _SIZED)
+            sizes: Any = [client.memory_usage(key) for key in keys]
+            values[f"redis_cache_{name}_bytes_per_cell"] = round(fmean(sizes))
+        finally:
+            tier.clear()
+    return values
+
+
+def _read_costs(name: str, plan: ServicePlan, store: OnlineReads, server_s: ServerTime) -> Json:
+    """Reads one row after the other, without a cache in this process."""
+    clock, rows = SystemClock(), request_rows(plan, _ENTITIES)
+    reader = FeatureReader(plan, store, cache_us=0, clock=clock)
+
+    def read(count: int) -> None:
+        for number in range(count):
+            reader.read([rows[number % _ENTITIES]], [clock.now()])
+
+    read(_ENTITIES)
+    return _costs(name, lambda: read(_READS), _READS, server_s)
+
+
+def _write_costs(plan: ServicePlan, store: OnlineStore, server_s: ServerTime, events: int) -> Json:
+    """Writes the entities that a stream has changed, again and again; the cost is that of one."""
+    now = SystemClock().now()
+    views = {part.view.name: part.view for part in plan.views}.values()
+    cells = [list(head_cells(view, random_events(view.source, events, now))) for view in views]
+    versions = [store.versions(view_id(view))[0] for view in views]
+
+    def write() -> None:
+        for offset in range(events + 1, events + 1 + _REWRITES):
+            for version, some in zip(versions, cells, strict=True):
+                store.write_head(version, 0, some, Head(offset, now, now))
+
+    return _costs("cassandra_cell_written", write, _REWRITES * sum(map(len, cells)), server_s)
+
+
+def _costs(name: str, work: Callable[[], None], count: int, server_s: ServerTime) -> Json:
+    """The CPU microseconds of client and server for one of many reads or writes."""
+    client, server = time.process_time(), server_s()
+    work()
+    client, after = time.process_time() - client, server_s()
+    spent = None if server is None or after is None else after - server
+    return {
+        f"{name}_client_cpu_us": round(1e6 * client / count, 1),
+        f"{name}_server_cpu_us": None if spent is None else round(1e6 * spent / count, 1),
+    }

@@ -1,0 +1,177 @@
+"""Benchmarks reads of online features from the replica's cache, LMDB, servers and over HTTP.
+
+A request reads all stored features of one flight, or fifty of a card. ``lmdb`` reads every cell
+again, with the pages in memory. Cassandra is measured if the settings select it
+(TONDO_ONLINE_STORE=cassandra), in a temporary keyspace.
+"""
+
+from __future__ import annotations
+
+import gc
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import orjson
+
+from tondo.app.cluster.service.ports import free_port
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.examples.bench.load import MOST, Target, build_client, closed_loops
+from tondo.examples.bench.online_servers import measure_cache, measure_cassandra
+from tondo.examples.bench.processes import HOST, running
+from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.synthetic_features import fifty_plan, fill, flights_plan, request_rows
+from tondo.examples.bench.synthetic_payments import SEED
+from tondo.examples.bench.synthetic_replicas import replica
+from tondo.features.clock import SystemClock
+from tondo.features.keys import key_bytes
+from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.materialize import view_id
+from tondo.features.online.reader import FeatureReader
+from tondo.features.plan import ServicePlan
+from tondo.features.serial import to_data
+from tondo.features.stream.checkpoint import Checkpoint
+from tondo.serving.models.desired import DesiredState, save_state
+
+EVENTS = 20_000
+REQUESTS = 10_000
+_BATCH = 100
+_LIFE_US = 60_000_000
+Rows = Sequence[dict[str, Any]]
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Runs all parts; ``size`` is the number of events per view. Raises BadInput below 1,000."""
+    events = checked_size(size, EVENTS, 1_000)
+    flights, fifty, requests = flights_plan(), fifty_plan(), min(REQUESTS, events)
+    with tempfile.TemporaryDirectory() as folder:
+        store = LmdbStore(Home(Path(folder)).online)
+        cells = sum(fill(store, plan, events, SystemClock().now()) for plan in (flights, fifty))
+        rows = request_rows(flights, min(2_000, requests))
+        gc.collect()
+        gc.freeze()  # as a replica does after loading
+        l1 = _latencies(flights, store, rows, requests, _LIFE_US)
+        cold = _latencies(flights, store, rows, requests, 0)
+        bare = _bare_gets(Path(folder) / "bare", store, flights, rows, requests)
+        many = _latencies(fifty, store, request_rows(fifty, 2_000), requests // 20, 0, _BATCH)
+        http, http_ratio = _over_http(Path(folder), fifty, 3.0 if size is None else 0.3)
+    gc.unfreeze()
+    plans, online = {"5_views": flights, "1_view": flights_plan(1)}, platform.settings.online
+    return report(
+        "online-store",
+        seed=SEED,
+        baseline="bare LMDB gets of the same cells; for HTTP a server with a constant answer",
+        values={
+            "features": len(flights.outputs),
+            "views": len(flights.views),
+            "cells": cells,
+            "l1_p50_us": l1.at(50),
+            "l1_cpu_us": l1.cpu_us,
+            "lmdb_p50_us": cold.at(50),
+            "lmdb_p99_us": cold.at(99),
+            "lmdb_cpu_us": cold.cpu_us,
+            "bare_lmdb_p50_us": bare.at(50),
+            "batch100_p50_ms": round(many.at(50) / 1_000, 2),
+            "batch100_p99_ms": round(many.at(99) / 1_000, 2),
+            "batch100_cpu_ms": round(many.cpu_us / 1_000, 2),
+            **measure_cassandra(online, plans, events),
+            **measure_cache(online, plans, events),
+            **http,
+        },
+        ratios={
+            "lmdb_p50_vs_bare_get": cold.at(50) / bare.at(50),
+            "http_throughput_vs_bare": http_ratio,
+        },
+        packages=("lmdb", "numpy", "uvicorn"),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Latencies:
+    """The duration of each request (µs), and the mean CPU time of one."""
+
+    each: npt.NDArray[np.float64]
+    cpu_us: float
+
+    def at(self, percent: float) -> float:
+        """A percentile."""
+        return round(float(np.percentile(self.each, percent)), 1)
+
+
+def _latencies(
+    plan: ServicePlan, store: LmdbStore, rows: Rows, requests: int, life_us: int, batch: int = 1
+) -> Latencies:
+    """Measures sequential requests for ``batch`` rows each."""
+    clock = SystemClock()
+    reader = FeatureReader(plan, store, cache_us=life_us, clock=clock)
+    batches = [list(rows[start : start + batch]) for start in range(0, len(rows), batch)]
+    return _timed(lambda rows: reader.read(rows, [clock.now()] * batch), batches, requests)
+
+
+def _bare_gets(
+    folder: Path, store: LmdbStore, plan: ServicePlan, rows: Rows, requests: int
+) -> Latencies:
+    """The baseline: reads the cells of each request by key from one LMDB file."""
+    keys, cells, now = [], dict[bytes, bytes](), SystemClock().now()
+    for row in rows:
+        entities = [
+            (view_id(part.view), key_bytes([row[name] for name in part.key_columns]) or b"")
+            for part in plan.views
+        ]
+        keys.append(list[bytes]())
+        for (view, entity), parts in zip(entities, store.read(entities, now), strict=True):
+            for number, cell in enumerate((parts.tail, *parts.heads)):
+                keys[-1].append(b"%d" % number + view.encode() + entity)
+                if cell is not None:
+                    cells[keys[-1][-1]] = cell
+    with Checkpoint(folder) as bare:
+        bare.save(1, {"cells": cells.items()})
+        return _timed(lambda some: bare.get("cells", some), keys, requests)
+
+
+def _timed(read: Callable[[Any], object], inputs: Sequence[Any], requests: int) -> Latencies:
+    """Times so many calls with the inputs in turn, after a warm-up with all of them."""
+    for each in inputs:
+        read(each)
+    times_us = np.empty(requests)
+    cpu = time.process_time()
+    for number in range(requests):
+        began = time.perf_counter_ns()
+        read(inputs[number % len(inputs)])
+        times_us[number] = (time.perf_counter_ns() - began) / 1_000
+    return Latencies(times_us, round(1e6 * (time.process_time() - cpu) / requests, 1))
+
+
+def _over_http(folder: Path, plan: ServicePlan, seconds: float) -> tuple[Json, float]:
+    """Measures a replica, and the ratio of its throughput to that of a constant answer."""
+    client = build_client(folder)
+    bodies = [orjson.dumps({"entities": row}) for row in request_rows(plan, 200)]
+    save_state(Home(folder).serving_state, DesiredState(services=(to_data(plan),), generation=1))
+    with replica(folder) as url:
+        ours = closed_loops(client, Target(f"{url}/v1/features/{plan.name}", bodies), seconds)
+    port = free_port()
+    command = [
+        sys.executable,
+        "-m",
+        "uvicorn",
+        "tondo.examples.bench.arms.echo:echo",
+        f"--port={port}",
+    ]
+    url = f"http://{HOST}:{port}/"
+    with running([*command, "--no-access-log", "--log-level=warning"], url):
+        bare = closed_loops(client, Target(url, bodies), seconds)
+    values = {
+        "http": "a replica's handler under uvicorn, without Ray Serve and HAProxy",
+        "http_req_per_s": ours[MOST]["requests_per_s"],
+        "http_p50_us": ours[1]["p50_us"],
+        "http_p99_us": ours[1]["p99_us"],
+        "http_errors": sum(each["errors"] for each in ours.values()),
+    }
+    return values, ours[MOST]["requests_per_s"] / bare[MOST]["requests_per_s"]

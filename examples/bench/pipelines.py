@@ -1,0 +1,197 @@
+"""Serves a scikit-learn pipeline, and a class that does nothing, in a replica without Ray.
+
+The baseline of the pipeline is the same one in FastAPI, and that of the class the same in MLServer.
+The pipeline runs in the replica's own process: what the class needs longer is the way to another.
+"""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from collections.abc import Mapping, Sequence
+from itertools import pairwise
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import numpy as np
+import orjson
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.app.cluster.service.ports import free_port
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import Home
+from tondo.examples.bench.arms import nothing
+from tondo.examples.bench.load import MOST, Target, build_client, closed_loops
+from tondo.examples.bench.processes import HOST, running
+from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.synthetic_replicas import replica
+from tondo.features import FeatureService, Library, RequestView, col, resolve
+from tondo.features.clock import SystemClock
+from tondo.features.durations import MINUTE
+from tondo.features.plan import ServicePlan
+from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
+from tondo.training import fit_sklearn, steps
+from tondo.training.canvas import CanvasModel, Spine, TimeSplit
+from tondo.training.dataset import Dataset, TrainingFrame, make_dataset
+from tondo.training.progress import silent
+from tondo.training.steps import RunContext
+from tondo.training.trainers.own_code import packed_code
+from tondo.training.trainers.port import FittedModel
+from tondo.training.trainers.xgboost import LocalTrainer
+
+SEED = 7
+_ROWS, _SECONDS = 5_000, 5.0
+_NUMBERS = [f"x{number}" for number in range(8)]
+_PLACES = ("north", "south", "east", "west")
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Measures both; ``size`` is the number of rows to learn from."""
+    count = checked_size(size, _ROWS, 1_000, "rows")
+    with TemporaryDirectory(prefix="tondo-bench-") as place:
+        folder = Path(place)
+        dataset = _dataset(folder / "rows.parquet", count)
+        pipeline = _pipeline()
+        models = {"pipeline": fit_sklearn(pipeline, dataset), "nothing": _nothing(dataset)}
+        _install(folder / "home", dataset, models)
+        client, rows = build_client(folder), _requests(dataset)
+        own = [orjson.dumps({"request": row}) for row in rows]
+        with replica(folder / "home") as url:
+            ours = {
+                name: closed_loops(client, Target(f"{url}/v1/models/{name}/predict", own), _SECONDS)
+                for name in models
+            }
+        theirs = _own_server(client, folder / "pipeline.joblib", pipeline, rows)
+        python = platform.settings.bench.mlserver_python
+        other = _mlserver(client, python, folder / "mlserver") if python else None
+    alone = {name: loops[1]["p50_us"] / 1_000 for name, loops in ours.items()}
+    most = {name: loops[MOST]["requests_per_s"] for name, loops in ours.items()}
+    return report(
+        "pipelines",
+        seed=SEED,
+        baseline="the same pipeline in FastAPI with joblib, and the same class in MLServer",
+        values={
+            "pipeline_requests_per_s": most["pipeline"],
+            "fastapi_requests_per_s": theirs[MOST]["requests_per_s"],
+            "class_requests_per_s": most["nothing"],
+            "mlserver_requests_per_s": other,
+            "pipeline_p50_ms": round(alone["pipeline"], 3),
+            "class_p50_ms": round(alone["nothing"], 3),
+            "class_adds_ms": round(alone["nothing"] - alone["pipeline"], 3),
+            "errors": sum(loop["errors"] for loops in ours.values() for loop in loops.values()),
+        },
+        ratios={
+            "pipeline_vs_fastapi": most["pipeline"] / theirs[MOST]["requests_per_s"],
+            "class_vs_mlserver": most["nothing"] / other if other else None,
+        },
+        packages=("scikit-learn", "onnxruntime", "fastapi"),
+    )
+
+
+def _model(ends: Sequence[int]) -> CanvasModel:
+    spine = Spine("bench", time="at", label="label")
+    return CanvasModel("bench.asked", "asked", spine, TimeSplit(*pairwise(ends)))
+
+
+def _nothing(dataset: Dataset) -> FittedModel:
+    limits = {"memory": 2_000_000_000, "time_limit": MINUTE, "requirements": []}
+    about = {"class": "nothing:Nothing", "paths": ["."], **limits}
+    return packed_code(about, dataset, {"nothing.py": Path(nothing.__file__)}, {})
+
+
+def _plan() -> ServicePlan:
+    """The fields of a request as they are."""
+    fields = {**dict.fromkeys(_NUMBERS, float), "place": str}
+    view = RequestView("asked", request=fields, features={name: col(name) for name in fields})
+    return resolve(Library.from_definitions([view, FeatureService("asked", [view])]), "asked")
+
+
+def _dataset(file: Path, rows: int) -> Dataset:
+    """Rows in which the numbers and the place matter."""
+    random, minutes = np.random.default_rng(SEED), np.arange(rows, dtype=np.int64) * MINUTE
+    numbers = random.normal(size=(rows, len(_NUMBERS)))
+    places = random.integers(0, len(_PLACES), rows)
+    chance = 1 / (1 + np.exp(-numbers[:, 0] - places + 1.5))
+    columns: dict[str, Any] = {
+        "at": pa.array(minutes).cast(pa.timestamp("us", tz="UTC")),
+        "__label": (random.random(rows) < chance).astype(np.float64),
+        **{f"asked__{name}": numbers[:, place] for place, name in enumerate(_NUMBERS)},
+        "asked__place": np.array(_PLACES)[places],
+    }
+    pq.write_table(pa.table(columns), file)
+    ends = [int(minutes[-1] * share) for share in (0.0, 0.6, 0.8, 1.0)]
+    return make_dataset(
+        _model(ends), TrainingFrame(_plan(), (file,), {"id": "bench", "snapshots": {}})
+    )
+
+
+def _pipeline() -> Any:
+    from sklearn.compose import make_column_transformer
+    from sklearn.linear_model import LogisticRegression
+    from sklearn.pipeline import make_pipeline
+    from sklearn.preprocessing import OneHotEncoder, StandardScaler
+
+    columns = make_column_transformer(
+        (StandardScaler(), [f"asked__{name}" for name in _NUMBERS]),
+        (OneHotEncoder(handle_unknown="ignore"), ["asked__place"]),
+    )
+    return make_pipeline(columns, LogisticRegression())
+
+
+def _install(folder: Path, dataset: Dataset, models: Mapping[str, FittedModel]) -> None:
+    """Writes an installation whose replicas serve the models under their names."""
+    served = []
+    for number, (name, fitted) in enumerate(models.items(), 1):
+        frame, place = TrainingFrame(dataset.plan, (), {}), folder / name
+        place.mkdir(parents=True)
+        context = RunContext(
+            _model(range(4)), frame, name, place, LocalTrainer(), SystemClock(), silent
+        )
+        package = steps.assemble(context, dataset, fitted)
+        served.append(DesiredModel(name, number, str(package.path), package.digest))
+    save_state(Home(folder).serving_state, DesiredState(tuple(served), (), 1))
+
+
+def _requests(dataset: Dataset) -> list[dict[str, Any]]:
+    """The request fields of the test rows."""
+    table = dataset.test.table.select([f"asked__{name}" for name in (*_NUMBERS, "place")])
+    named = table.rename_columns([name.removeprefix("asked__") for name in table.column_names])
+    rows: list[dict[str, Any]] = named.slice(0, 500).to_pylist()
+    return rows
+
+
+def _own_server(
+    client: Path, file: Path, pipeline: Any, rows: list[dict[str, Any]]
+) -> dict[int, Json]:
+    """The same pipeline in FastAPI, which gets its columns under their names."""
+    import joblib
+
+    joblib.dump(pipeline, file)
+    bodies = [orjson.dumps({f"asked__{name}": each for name, each in row.items()}) for row in rows]
+    port = free_port()
+    url = f"http://{HOST}:{port}"
+    command = [sys.executable, "-m", "tondo.examples.bench.arms.own_server", str(file), str(port)]
+    with running(command, f"{url}/docs"):
+        return closed_loops(client, Target(f"{url}/predict", bodies), _SECONDS)
+
+
+def _mlserver(client: Path, python: str, folder: Path) -> float:
+    """The requests per second of the class in MLServer, which runs it in another process, too."""
+    ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
+    files = {
+        "settings.json": {"host": HOST, "debug": False, **ports},
+        "model-settings.json": {"name": "model", "implementation": "nothing_mlserver.Nothing"},
+    }
+    folder.mkdir()
+    for name, content in files.items():
+        (folder / name).write_bytes(orjson.dumps(content))
+    shutil.copy(Path(nothing.__file__).with_name("nothing_mlserver.py"), folder)
+    tensor = {"name": "row", "datatype": "FP32", "shape": [1, 9], "data": [0.5] * 9}
+    url = f"http://{HOST}:{ports['http_port']}/v2"
+    target = Target(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})])
+    command = [str(Path(python).with_name("mlserver")), "start", str(folder)]
+    with running(command, f"{url}/health/ready", PYTHONPATH=str(folder)):
+        loops = closed_loops(client, target, _SECONDS)
+    return float(loops[MOST]["requests_per_s"])

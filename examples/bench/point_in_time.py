@@ -1,0 +1,183 @@
+"""Compares the point-in-time join with DuckDB and Feast, on a year of flights and random events.
+
+The flights are joined in memory, and every value is compared. Random events are joined from files
+to a file, with each engine in its own process, and their values are compared to 12 digits.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import duckdb
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.flights_join import join_flights
+from tondo.examples.bench.processes import finished
+from tondo.examples.bench.report import Json, checked_size, in_new_process, measured, report
+from tondo.examples.bench.synthetic_events import (
+    COLUMNS,
+    SEED,
+    WINDOWS_H,
+    JoinInput,
+    plan_of,
+    write_input,
+)
+from tondo.features.offline.join import join_local
+
+EVENTS = 10_000_000
+"""Random events; a fifth as many rows read their latest values, a tenth their windows."""
+_FEW, _MANY = 10, 100
+"""Events per key. Feast joins every row with all earlier events of its key, so it gets few."""
+_DIGITS = 1e-12
+_TIES = 1e-4
+"""The share of rows whose latest values may differ: SQL does not order simultaneous events."""
+_FEAST = Path(__file__).parent / "arms" / "feast_join.py"
+_NO_FEAST = "not measured: bench.feast_python names no interpreter that has feast[duckdb] installed"
+_SQL_FUNCTIONS = {
+    "count": "count", "sum": "sum", "mean": "avg", "min": "min", "stddev": "stddev_samp",
+}  # fmt: skip
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Runs all parts; ``size`` is the number of random events.
+
+    If the settings name no interpreter with Feast, the ratios to Feast are null. Raises BadInput
+    below 1,000 events, Unavailable if an engine fails.
+    """
+    events, feast_python = checked_size(size, EVENTS, 1_000), platform.settings.bench.feast_python
+    flights_values, flights_ratio = join_flights()
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
+        small = _latest(Path(folder, "small"), events // 5, 10, feast_python)
+        large = _latest(Path(folder, "large"), events, 5, feast_python)
+        windowed_input = write_input(
+            Path(folder, "windowed"), events, events // 10, keys=events // _MANY
+        )
+        windowed = _ours_and_duckdb(windowed_input, "windowed")
+    ours = large["tondo"]
+    return report(
+        "point-in-time",
+        seed=SEED,
+        baseline="DuckDB, the same answers in SQL; Feast's historical features",
+        values={
+            **flights_values,
+            "events": events,
+            "spine_rows": events // 5,
+            "rows_per_s": round(events // 5 / ours["seconds"]),
+            "peak_memory_bytes": ours["peak_memory_bytes"],
+            "small_peak_memory_bytes": small["tondo"]["peak_memory_bytes"],
+            "duckdb_peak_memory_bytes": large["duckdb"]["peak_memory_bytes"],
+            "windowed_peak_memory_bytes": windowed["tondo"]["peak_memory_bytes"],
+            "windowed_features": len(plan_of("windowed").outputs),
+            **_seconds("", large),
+            **_seconds("small_", small),
+            **_seconds("windowed_", windowed),
+            "feast": "measured" if feast_python else _NO_FEAST,
+        },
+        ratios={
+            "flights_time_vs_duckdb": flights_ratio,
+            "time_vs_duckdb": _ratio(large, "duckdb"),
+            "time_vs_feast": _ratio(large, "feast"),
+            "small_time_vs_duckdb": _ratio(small, "duckdb"),
+            "small_time_vs_feast": _ratio(small, "feast"),
+            "windowed_time_vs_duckdb": _ratio(windowed, "duckdb"),
+        },
+        packages=("duckdb", "numpy", "pyarrow"),
+    )
+
+
+def _latest(folder: Path, events: int, share: int, feast_python: str) -> dict[str, Json]:
+    """Joins the latest values of five columns, with few events per key."""
+    data = write_input(folder, events, events // share, keys=events // _FEW)
+    results = _ours_and_duckdb(data, "latest", allowed=_TIES)
+    if feast_python:
+        command = [feast_python, str(_FEAST), str(folder), str(folder / "feast.parquet")]
+        results["feast"] = finished("Feast", command)
+    return results
+
+
+def _ours_and_duckdb(data: JoinInput, task: str, allowed: float = 0.0) -> dict[str, Json]:
+    """Joins with both engines and compares all values; returns the time and memory of each."""
+    results, files = {}, {}
+    for engine, join in {"tondo": _join, "duckdb": _join_in_sql}.items():
+        files[engine] = data.folder / f"{engine}.parquet"
+        results[engine] = in_new_process(join, data, task, files[engine])
+    names = [output.column for output in plan_of(task).outputs]
+    ours = pq.read_table(files["tondo"], columns=names)
+    theirs = pq.read_table(files["duckdb"], columns=["n", *names]).sort_by("n")
+    for name in names:
+        compare(name, ours.column(name), theirs.column(name), allowed)
+    return results
+
+
+def _join(data: JoinInput, task: str, out: Path) -> Json:
+    """Our join, as ``tondo features join`` runs it without a cluster."""
+    plan = plan_of(task)
+    return _cost(lambda: join_local(plan, data.lake, data.spine, out, time_column="t"))
+
+
+def _join_in_sql(data: JoinInput, task: str, out: Path) -> Json:
+    """The same join with DuckDB on all cores."""
+    sql = _windowed_sql(data) if task == "windowed" else _latest_sql(data)
+    with duckdb.connect() as connection:
+        return _cost(
+            lambda: connection.execute(
+                f"copy ({sql}) to '{out}' (format parquet, compression zstd)"
+            )
+        )
+
+
+def _cost(join: Callable[[], object]) -> Json:
+    cost = measured(join)[1]
+    return {"seconds": cost.seconds, "peak_memory_bytes": cost.added_memory_bytes}
+
+
+def _latest_sql(data: JoinInput) -> str:
+    """The last event before each row, by an ASOF join."""
+    columns = ", ".join(f"e.{name} as events__{name}" for name in COLUMNS)
+    return f"""
+        select s.*, {columns}
+        from read_parquet('{data.spine}') s
+        asof left join read_parquet('{data.events}') e on s.k = e.k and s.t > e.t"""
+
+
+def _windowed_sql(data: JoinInput) -> str:
+    """RANGE frames over spine and events in one table, filtered to the rows of the spine."""
+    frame = "range between interval {0} hour preceding and interval 1 microsecond preceding"
+    windows = ", ".join(
+        f"w{width} as (partition by k order by t {frame.format(width)})" for width in WINDOWS_H
+    )
+    columns = ", ".join(
+        f"{function}(x) over w{width} as events__{kind}_{width}h"
+        for width in WINDOWS_H
+        for kind, function in _SQL_FUNCTIONS.items()
+    )
+    both = f"""
+        select k, t, x0 as x, null as n from read_parquet('{data.events}')
+        union all select k, t, null, n from read_parquet('{data.spine}')"""
+    return f"""
+        select * exclude (x) from (select *, {columns} from ({both}) window {windows})
+        where n is not null"""
+
+
+def _seconds(part: str, results: dict[str, Json]) -> Json:
+    return {f"{part}{engine}_seconds": round(of["seconds"], 3) for engine, of in results.items()}
+
+
+def _ratio(results: dict[str, Json], engine: str) -> float | None:
+    return results["tondo"]["seconds"] / results[engine]["seconds"] if engine in results else None
+
+
+def compare(name: str, ours: Any, theirs: Any, allowed: float = 0.0) -> None:
+    """Asserts that values are equal to 12 digits, except for an allowed share of rows."""
+    left, right = (column.cast(pa.float64()).to_numpy() for column in (ours, theirs))
+    scale = np.maximum(np.abs(right), 1.0)
+    same = (np.abs(left - right) <= _DIGITS * scale) | (np.isnan(left) & np.isnan(right))
+    wrong = int((~same).sum())
+    if wrong > allowed * len(left):
+        raise AssertionError(f"{name}: {wrong} of {len(left)} values differ from DuckDB's")

@@ -1,0 +1,174 @@
+"""Says what a prediction spends time on, in a running replica and in its request handler alone.
+
+py-spy samples the stacks of the replicas' running threads under load. A sample counts for the
+innermost function that belongs to a part. The CPU time that the kernel has charged is divided
+accordingly. The steps of the handler run in this process on the deployed model, with sequential
+requests. The rest of a request's time is spent in HAProxy, uvicorn, Serve and the kernel.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from tondo.app.errors import Unavailable
+from tondo.examples.bench.cpu import Group, cost
+from tondo.examples.bench.load import MOST, OpenLoop, Target, open_loop, saturated
+from tondo.examples.bench.report import Json
+from tondo.serving.capacity.busy import BUSY
+from tondo.serving.inputs.body import parse_json, read_request
+from tondo.serving.inputs.call import Call
+from tondo.serving.models.model import LoadedModel
+from tondo.serving.web.shell import PredictionApp
+
+_SECONDS = 10
+_RATE = 200
+"""Samples per second and process."""
+_ROUNDS = 15
+
+_PARTS: Mapping[str, str] = {
+    "serving/web/response_buffering.py": "send the response",
+    "serving/web/short_requests.py": "HTTP",
+    "uvicorn/": "HTTP",
+    "serving/prediction_logs/": "prediction log",
+    "serving/monitoring/": "metrics",
+    "ray/util/metrics.py": "metrics",
+    "serving/admission/": "admission and deadline",
+    "serving/capacity/": "admission and deadline",
+    "features/deadline.py": "admission and deadline",
+    "training/package/columns.py": "matrix",
+    "training/package/": "model",
+    "serving/inputs/": "read the request",
+    "features/": "features",
+    "serving/": "routing, key, answer",
+}
+"""The part of each source file; the first match counts."""
+_REST = "event loop, network, Ray"
+
+
+def profile(client: Path, target: Target, groups: Mapping[str, Group]) -> Json:
+    """The CPU microseconds of a prediction by part, at half of the maximum load."""
+    rate = saturated(client, target, 6_000, MOST)["requests_per_s"] / 2
+    # The load lasts longer than the profile, which takes a moment to begin.
+    load = OpenLoop(rate, round(1.3 * rate * _SECONDS))
+    replicas = groups["replicas"]
+    with tempfile.TemporaryDirectory(prefix="tondo-profile-") as folder:
+        files = {process.pid: Path(folder, str(process.pid)) for process in replicas}
+        profilers = [_start_profiler(pid, file) for pid, file in files.items()]
+        spent = cost(lambda: open_loop(client, target, load), groups)
+        for profiler in profilers:
+            profiler.wait()
+        texts = [file.read_text() for file in files.values() if file.exists()]
+    requests = spent.measured["requests"]
+    total, proxy = spent.us_per_answer("replicas"), spent.us_per_answer("haproxy")
+    return {
+        "requests": requests,
+        "errors": spent.measured["errors"],
+        "requests_per_s": round(rate, 1),
+        "cpu_us_per_prediction": round(total + proxy, 1),
+        "haproxy_cpu_us": proxy,
+        "replicas_cpu_us": total,
+        "by_part": by_part("".join(texts).splitlines(), total),
+    }
+
+
+def by_part(stacks: Iterable[str], total: float) -> dict[str, float]:
+    """Divides the total by the samples of each part; the largest part comes first.
+
+    Each stack is a line of frames from the outermost on, followed by the number of samples.
+    """
+    counts = Counter[str]()
+    for line in stacks:
+        stack, _, samples = line.rpartition(" ")
+        counts[_part(stack.split(";"))] += int(samples)
+    each = total / max(counts.total(), 1)
+    return {part: round(samples * each, 1) for part, samples in counts.most_common()}
+
+
+def _part(frames: list[str]) -> str:
+    """The part that the innermost frame with one belongs to."""
+    for frame in reversed(frames):
+        for place, part in _PARTS.items():
+            if place in frame:
+                return part
+    return _REST
+
+
+def _start_profiler(pid: int, file: Path) -> subprocess.Popen[bytes]:
+    places = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", "")])
+    program = shutil.which("py-spy", path=places)
+    if program is None:
+        raise Unavailable("a profile needs py-spy", "pip install py-spy")
+    command = [program, "record", "--pid", str(pid), "--output", str(file), "--format", "raw"]
+    command += ["--duration", str(_SECONDS), "--rate", str(_RATE), "--nolineno"]
+    # Threads that are stopped for a sample would all count as running.
+    command.append("--nonblocking")
+    return subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+
+def steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
+    """The microseconds of one request by step; ``handler`` is the total."""
+    return asyncio.run(_steps(app, model, target))  # the handler looks at the event loop
+
+
+async def _steps(app: PredictionApp, model: LoadedModel, target: Target) -> dict[str, float]:
+    now, plan = time.time_ns() // 1_000, model.plan
+
+    def prepare(rows: Sequence[Any]) -> Any:
+        return model.prepare([row.values for row in rows])
+
+    requests = [read_request(parse_json(body)) for body in target.bodies]
+    inputs = [(plan.rows(request), [request.at or now]) for request in requests]
+    features = [model.reader.read(*each) for each in inputs]
+    times = {
+        "read the request": await _mean(
+            lambda body: plan.rows(read_request(parse_json(body))), target.bodies
+        ),
+        "features": await _mean(lambda each: model.reader.read(*each), inputs),
+        "matrix": await _mean(prepare, features),
+        "model": await _mean(
+            lambda matrix: model.runtime.predict(matrix).tolist(), [*map(prepare, features)]
+        ),
+    }
+    handler = await _mean(lambda body: _answer(app, target, body), target.bodies)
+    times["the rest: routing, key, log, metrics, answer"] = handler - sum(times.values())
+    return {name: round(us, 1) for name, us in (times | {"handler": handler}).items()}
+
+
+async def _mean(step: Callable[[Any], Any], inputs: Sequence[Any]) -> float:
+    """The mean time per input (µs), with the best of several rounds for each.
+
+    After a long answer, the handler would wait for the event loop, so that is done beforehand.
+    """
+    best = [1 << 63] * len(inputs)
+    for _ in range(_ROUNDS):
+        for number, each in enumerate(inputs):
+            await BUSY.turn()
+            started = time.perf_counter_ns()
+            step(each)
+            best[number] = min(best[number], time.perf_counter_ns() - started)
+    return sum(best) / len(best) / 1_000
+
+
+def _answer(app: PredictionApp, target: Target, body: bytes) -> None:
+    headers = {
+        b"host": b"localhost",
+        b"authorization": f"Bearer {target.key}".encode(),
+        b"content-type": b"application/json",
+        b"content-length": b"%d" % len(body),
+    }
+    call = Call(urlsplit(target.url).path, headers, body)
+    call.came = time.perf_counter_ns()
+    response = app.at_once(call)
+    if response is None or response[0] != 200:
+        raise RuntimeError(f"the handler did not answer at once, or failed: {response}")

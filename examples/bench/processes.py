@@ -1,0 +1,78 @@
+"""Runs servers and other people's engines in processes of their own."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+import psutil
+
+from tondo.app.errors import Unavailable
+from tondo.examples.bench.report import Json
+
+HOST = "127.0.0.1"
+_START_S = 120.0
+_NOT_READY = (404, 503)
+"""How Ray Serve answers until its application runs, and a replica until it has its models."""
+
+
+@contextmanager
+def running(command: Sequence[str], url: str, **variables: str) -> Iterator[psutil.Process]:
+    """Runs a server and waits until it answers at ``url``. Raises Unavailable if it never does.
+
+    It has the environment of this process without the settings of Ray and Tondo.
+    """
+    clean = {k: v for k, v in os.environ.items() if not k.startswith(("RAY_", "TONDO_"))}
+    process = subprocess.Popen(
+        command, env=clean | variables, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
+    )
+    try:
+        deadline = time.monotonic() + _START_S
+        while not _answers(url):
+            if time.monotonic() > deadline or process.poll() is not None:
+                hint = f"Run its command to see why: {' '.join(command)}"
+                raise Unavailable("a server of the benchmark did not start", hint)
+            time.sleep(0.1)
+        yield psutil.Process(process.pid)
+    finally:
+        process.terminate()
+        try:
+            process.wait(20)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            process.wait()
+
+
+def _answers(url: str) -> bool:
+    """Whether a server runs; it may refuse a request without a body."""
+    try:
+        urllib.request.urlopen(url, timeout=2).close()
+    except urllib.error.HTTPError as error:
+        return error.code not in _NOT_READY
+    except OSError:
+        return False
+    return True
+
+
+def family_of(process: psutil.Process) -> list[psutil.Process]:
+    """A process and all processes that it has started."""
+    return [process, *process.children(recursive=True)]
+
+
+def finished(engine: str, command: Sequence[str]) -> Json:
+    """Runs another engine until it ends; returns the JSON that it printed last."""
+    try:
+        done = subprocess.run(command, capture_output=True, text=True)
+    except OSError as error:
+        raise Unavailable(f"cannot run {engine}: {error}", "Check that it is installed.") from None
+    if done.returncode:
+        why = " ".join(done.stderr.strip().splitlines()[-2:]) or "no output"
+        raise Unavailable(f"{engine} failed: {why}", f"Run: {' '.join(command)}")
+    result: Json = json.loads(done.stdout.splitlines()[-1])
+    return result

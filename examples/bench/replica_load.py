@@ -1,0 +1,113 @@
+"""Measures synthetic replicas that share a machine: a flood beside them, and others like them."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import orjson
+import psutil
+
+from tondo.examples.bench.cpu import cost
+from tondo.examples.bench.load import OpenLoop, Target, open_loop, saturated, under_load
+from tondo.examples.bench.report import Json
+from tondo.examples.bench.synthetic_replicas import replica, write_installation
+
+_TIMES = 10
+_BATCHES = 5
+_ROUNDS = 5
+"""A single stall of the machine can double the p99 of one round."""
+_LONGEST_S = 600.0
+"""Long enough for a flood to last until it is stopped."""
+_COUNTS = (1, 2, 4)
+_SHARE = 0.15
+"""The share of one replica's capacity, so that four replicas and their clients fit on two cores."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tiers:
+    """The target of each tier: single rows for tier 1, batches for tier 4."""
+
+    first: Target
+    fourth: Target
+
+
+@contextmanager
+def two_tiers(folder: Path, rows: int) -> Iterator[Tiers]:
+    """Runs a replica for each tier on one installation, with ``rows`` per batch.
+
+    That of tier 4 runs at a lower priority.
+    """
+    entities = write_installation(folder)
+    single = [orjson.dumps({"entities": row}) for row in entities]
+    batch = [{"entities": entities[n % len(entities)]} for n in range(rows)]
+    with replica(folder) as first, replica(folder, "nice", "-n", "10") as fourth:
+        yield Tiers(
+            Target(f"{first}/v1/models/tier-1/predict", single),
+            Target(f"{fourth}/v1/models/tier-4/predict", [orjson.dumps({"rows": batch})]),
+        )
+
+
+def flood(client: Path, tiers: Tiers, requests: int) -> Json:
+    """The p99 of tier 1 with and without a flood of tier 4, and the answered batches.
+
+    Tier 1 gets single rows at random times, at half its capacity, in turn alone and while tier 4
+    gets ten times the batches that it can handle.
+    """
+    batches = saturated(client, tiers.fourth, _BATCHES, 1)["requests_per_s"]
+    most = saturated(client, tiers.first, max(8, requests // 4), 8)["requests_per_s"]
+    load, rate = OpenLoop(most / 2, requests), _TIMES * batches
+    alone, beside, answered = [], [], 0
+    for _ in range(_ROUNDS):
+        alone.append(open_loop(client, tiers.first, load))
+        with under_load(client, tiers.fourth, OpenLoop(rate, round(rate * _LONGEST_S))) as stop:
+            beside.append(open_loop(client, tiers.first, load))
+            flooded = stop()
+        answered += flooded["requests"] - flooded["errors"]
+        saturated(client, tiers.fourth, 1, 1)  # the flood is over once another batch is answered
+    return {
+        "tier1_requests": requests * _ROUNDS,
+        "tier1_errors": sum(each["errors"] for each in (*alone, *beside)),
+        "tier1_requests_per_s": round(load.rate, 1),
+        "tier1_p99_alone_ms": _p99_ms(alone),
+        "tier1_p99_under_flood_ms": _p99_ms(beside),
+        "flood_batches_per_s": round(rate, 1),
+        "flood_batches_possible_per_s": batches,
+        "flood_batches_answered": answered,
+    }
+
+
+def _p99_ms(rounds: Sequence[Json]) -> float:
+    return float(statistics.median(each["p99_us"] for each in rounds)) / 1_000
+
+
+def by_replicas(client: Path, folder: Path, requests: int) -> Json:
+    """The CPU microseconds per prediction with one, two and four replicas under the same load each.
+
+    They share nothing.
+    """
+    bodies = [orjson.dumps({"entities": row}) for row in write_installation(folder)]
+    values: dict[str, float] = {}
+    load: OpenLoop | None = None
+    for count in _COUNTS:
+        with ExitStack() as stack:
+            urls = [stack.enter_context(replica(folder)) for _ in range(count)]
+            group = psutil.Process().children(recursive=True)
+            targets = [Target(f"{url}/v1/models/tier-1/predict", bodies) for url in urls]
+            warm = [saturated(client, each, requests // 4, 8) for each in targets]
+            load = load or OpenLoop(_SHARE * warm[0]["requests_per_s"], requests)
+            spent = cost(partial(_together, client, targets, load), {"replicas": group})
+        values[f"cpu_us_with_{count}_replicas"] = spent.us_per_answer("replicas")
+    return values
+
+
+def _together(client: Path, targets: Sequence[Target], load: OpenLoop) -> Json:
+    """Puts the same load on all targets at once; returns the total requests and errors."""
+    with ThreadPoolExecutor(len(targets)) as threads:
+        results = list(threads.map(lambda target: open_loop(client, target, load), targets))
+    return {key: sum(each[key] for each in results) for key in ("requests", "errors")}

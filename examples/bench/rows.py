@@ -1,0 +1,83 @@
+"""Measures large requests of 256 rows: the rows per CPU second of the server, by format.
+
+Tensors and tables contain the features, as for the bare baseline. The native formats contain
+entities, whose features the server looks up.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import cycle, islice
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import orjson
+import pyarrow as pa
+
+from tondo.examples.bench.cpu import Group, cost
+from tondo.examples.bench.load import Target, saturated
+from tondo.examples.bench.report import Json
+
+ROWS = 256
+_TICK_S = 0.01
+_ARROW = "application/vnd.apache.arrow.stream"
+
+
+def by_format(
+    client: Path, targets: Mapping[str, Target], group: Group, requests: int = 300
+) -> Json:
+    """``rows_per_s_…`` for each format, and the number of failed requests."""
+    values: Json = {"rows_errors": 0}
+    for name, target in targets.items():
+        spent = cost(partial(saturated, client, target, requests, 1), {"server": group})
+        errors = spent.measured["errors"]
+        rows = ROWS * (spent.measured["requests"] - errors)
+        values[f"rows_per_s_{name}"] = round(rows / max(spent.cpu_s["server"], _TICK_S))
+        values["rows_errors"] += errors
+    return values
+
+
+def repeated(rows: Sequence[Any]) -> list[Any]:
+    """As many rows as a request has."""
+    return list(islice(cycle(rows), ROWS))
+
+
+def with_features(
+    url: str, key: str, columns: Sequence[str], matrix: np.ndarray[Any, np.dtype[np.float32]]
+) -> dict[str, Target]:
+    """The same features for ``/infer`` in three formats; NaN becomes 0, since JSON has no NaN."""
+    rows = np.nan_to_num(np.array(repeated(list(matrix)), dtype=np.float32))
+    tensor = {"name": "features", "datatype": "FP32", "shape": list(rows.shape)}
+    raw = {"parameters": {"binary_data_size": rows.nbytes}}
+    head = orjson.dumps({"inputs": [tensor | raw], "parameters": {"binary_data_output": True}})
+    text = orjson.dumps({"inputs": [tensor | {"data": rows.ravel().tolist()}]})
+    table = pa.table(dict(zip(columns, rows.T, strict=True)))
+    length = f"Inference-Header-Content-Length: {len(head)}"
+    return {
+        "json": Target(url, [text], key),
+        "tensors": Target(url, [head + rows.tobytes()], key, "application/octet-stream", [length]),
+        "arrow": Target(url, [_stream(table)], key, _ARROW),
+    }
+
+
+def with_entities(url: str, key: str, requests: Sequence[Mapping[str, Any]]) -> dict[str, Target]:
+    """The same requests for ``/predict`` in two formats, all at the first one's time."""
+    rows = repeated(
+        [{"entities": each["entities"], "request": each.get("request", {})} for each in requests]
+    )
+    at = {"at": requests[0]["at"]} if "at" in requests[0] else {}
+    table = pa.Table.from_pylist([row["entities"] | row["request"] for row in rows])
+    return {
+        "predict_json": Target(url, [orjson.dumps({"rows": rows, **at})], key),
+        "predict_arrow": Target(url, [_stream(table.replace_schema_metadata(at))], key, _ARROW),
+    }
+
+
+def _stream(table: pa.Table) -> bytes:
+    sink = pa.BufferOutputStream()
+    with pa.ipc.new_stream(sink, table.schema) as stream:
+        stream.write_table(table)
+    content: bytes = sink.getvalue().to_pybytes()
+    return content

@@ -1,0 +1,218 @@
+"""Measures how time and memory grow with rows, worker processes and kept snapshots.
+
+State on servers is measured beside files on this disk, if the settings name an object storage and
+PostgreSQL.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import tempfile
+import time
+import uuid
+from collections.abc import Callable
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from statistics import median
+
+import numpy as np
+import psutil
+import pyarrow as pa
+
+from tondo.app.installation.cluster import LOOPBACK_ONLY
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.postgres import PostgresSchema
+from tondo.app.installation.settings import StateSettings
+from tondo.examples.bench import gallery
+from tondo.examples.bench.report import Json, checked_size, in_new_process, measured, report
+from tondo.examples.bench.synthetic_events import SEED, SOURCE, JoinInput, plan_of, write_input
+from tondo.features.child_process import importing_tondo
+from tondo.features.clock import SystemClock
+from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.offline.ingest import ingest
+from tondo.features.offline.join import join_local
+from tondo.features.offline.lake import TableSpec
+from tondo.features.offline.lake_place import LakePlace
+from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.materialize import materialize
+from tondo.features.storage import open_storage
+from tondo.training.gallery.sql import SqlGallery
+
+EVENTS = 10_000_000
+_PER_KEY = 10
+_WORKERS = (1, 2, 4)
+_KEPT = (10, 1_000)
+_LANDINGS = 10
+_TABLE = TableSpec("lake.landed", pa.schema([("k", pa.string())]), "k", 4, ("k",))
+_OBJECT_STORE_BYTES = 200_000_000
+_VERSIONS, _READS, _ROUNDS = 2_000, 1_000, 3
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Joins and materializes ``size`` events and a tenth of them, and lands a few rows often.
+
+    Raises BadInput below 10,000 events, Unavailable if a process fails.
+    """
+    events, settings = checked_size(size, EVENTS, 10_000), platform.settings
+    counts = [count for count in _WORKERS if count <= (os.cpu_count() or 1)]
+    servers: Json = {}
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
+        many, few = (_input(Path(folder, str(count)), count) for count in (events, events // 10))
+        by_workers = {count: in_new_process(_on_workers, many, count) for count in counts}
+        tenth = in_new_process(_on_workers, few, counts[-1])
+        if settings.storage.url:
+            servers |= _joined_from_storage(settings.storage.url, few)
+        if settings.state.url:
+            servers |= _registry_on_server(settings.state)
+        landings = _landings(Path(folder, "lake"), max(_KEPT[0] + 1, _KEPT[1] * events // EVENTS))
+    one, most = by_workers[1], by_workers[counts[-1]]
+    ratios = {
+        "landing_with_many_snapshots": landings["landing_ms_many"] / landings["landing_ms_few"],
+        "join_from_storage": None,
+    }
+    if "join_seconds_storage" in servers:
+        ratios["join_from_storage"] = servers["join_seconds_storage"] / servers["join_seconds_disk"]
+    for work in ("join", "materialize"):
+        ratios[f"{work}_speedup"] = one[f"{work}_seconds"] / most[f"{work}_seconds"]
+        for figure in (f"{work}_seconds", f"{work}_memory_bytes"):
+            ratios[f"{figure}_vs_tenth"] = most[figure] / tenth[figure]
+    return report(
+        "scale",
+        seed=SEED,
+        baseline="one worker process; a tenth of the rows; few kept snapshots",
+        values={
+            "events": events,
+            **{f"{name}_{n}": value for n, of in by_workers.items() for name, value in of.items()},
+            **{f"tenth_{name}": value for name, value in tenth.items()},
+            **landings,
+            **servers,
+        },
+        ratios=ratios,
+        packages=("pyarrow", "ray"),
+    )
+
+
+def _input(folder: Path, events: int) -> JoinInput:
+    return write_input(folder, events, events // 5, keys=events // _PER_KEY)
+
+
+def _on_workers(data: JoinInput, workers: int) -> Json:
+    """Joins and materializes events on a Ray cluster of this process, with some workers.
+
+    Returns the seconds of both, and the most memory that a worker process needed in each.
+    """
+    os.environ.update(importing_tondo(os.environ) | LOOPBACK_ONLY)
+    import ray
+
+    from tondo.features.on_ray import join_on_ray
+    from tondo.features.on_ray.runner import RayRunner
+
+    ray.init(
+        address="local",
+        num_cpus=workers,
+        include_dashboard=False,
+        log_to_driver=False,
+        object_store_memory=_OBJECT_STORE_BYTES,
+    )
+    plan, now = plan_of("latest"), SystemClock().now()
+    store = LmdbStore(data.folder / f"on-{workers}")
+    works: dict[str, Callable[[], object]] = {
+        "join": partial(
+            join_on_ray, plan, data.folder / "lake", data.spine, "t",
+            out=data.folder / f"on-{workers}.parquet",
+        ),
+        "materialize": partial(
+            materialize, plan.views[0].view, data.lake, store, now, now=now,
+            run=RayRunner("materialize"), scratch=data.folder,
+        ),
+    }  # fmt: skip
+    values = {}
+    for name, work in works.items():
+        cost = measured(work, _largest_worker, interval_s=0.1)[1]
+        values[f"{name}_seconds"] = round(cost.seconds, 2)
+        values[f"{name}_memory_bytes"] = cost.peak_memory_bytes
+    ray.shutdown()
+    return values
+
+
+def _largest_worker() -> int:
+    """The most memory of a worker that it shares with no file and no other process."""
+    sizes = [0]
+    for process in psutil.Process().children(recursive=True):
+        with suppress(psutil.Error):
+            if process.name().startswith("ray::"):
+                memory = process.memory_info()
+                sizes.append(int(memory.rss - getattr(memory, "shared", 0)))
+    return max(sizes)
+
+
+def _landings(folder: Path, kept: int) -> Json:
+    """The time of a commit while few and many snapshots are kept."""
+    lake = IcebergLake(folder)
+    lake.create(_TABLE)
+    rows = pa.table({"k": ["a", "b"]}, schema=_TABLE.schema)
+    times = []
+    for _ in range(kept + _LANDINGS):
+        append = partial(lake.append, _TABLE.name, rows, digest=str(uuid.uuid4()))
+        times.append(1_000 * _seconds(append))
+    few = slice(_KEPT[0], _KEPT[0] + _LANDINGS)
+    return {
+        "snapshots_kept": kept,
+        "landing_ms_few": round(median(times[few]), 2),
+        "landing_ms_many": round(median(times[-_LANDINGS:]), 2),
+    }
+
+
+def _joined_from_storage(url: str, data: JoinInput) -> Json:
+    """The time of the same join from this disk and from the storage, whose copy is removed."""
+    name, plan = f"bench-{uuid.uuid4().hex[:12]}", plan_of("latest")
+    stored = IcebergLake(LakePlace(data.folder / "stored", f"{url.rstrip('/')}/{name}"))
+    times: dict[str, list[float]] = {"disk": [], "storage": []}
+    try:
+        ingest(stored, SOURCE, [data.events])
+        for _ in range(_ROUNDS):
+            for place, lake in (("disk", data.lake), ("storage", stored)):
+                out = data.folder / "joined.parquet"
+                join = partial(join_local, plan, lake, data.spine, out, time_column="t")
+                times[place].append(_seconds(join))
+    finally:
+        open_storage(url).remove(name)
+    return {f"join_seconds_{place}": round(median(some), 2) for place, some in times.items()}
+
+
+def _registry_on_server(settings: StateSettings) -> Json:
+    """New versions per second and the time to read one, in schemas that are then removed."""
+    catalog_at, gallery_at = (
+        PostgresSchema(settings.url, f"tondo_bench_{name}", settings.password_file)
+        for name in ("catalog", "gallery")
+    )
+    _drop(catalog_at, gallery_at)  # a killed benchmark may have left them
+    try:
+        created = gallery.create_versions(catalog_at, gallery_at, _VERSIONS)
+        with SqlGallery(gallery_at, SystemClock(), read_only=True) as versions:
+            chance, times = random.Random(SEED), []
+            for _ in range(_READS):
+                family = gallery.family_name(chance.randrange(_VERSIONS // gallery.PER_FAMILY))
+                number = chance.randint(1, gallery.PER_FAMILY)
+                times.append(1_000 * _seconds(partial(versions.get, family, number)))
+    finally:
+        _drop(catalog_at, gallery_at)
+    return {
+        "registry_errors": created["errors"],
+        "registry_creations_per_s": created["creations_per_s"],
+        "registry_read_p99_ms": round(float(np.percentile(times, 99)), 2),
+    }
+
+
+def _drop(*schemas: PostgresSchema) -> None:
+    for schema in schemas:
+        with closing(schema.connect()) as connection:
+            connection.execute(f"DROP SCHEMA IF EXISTS {schema.name} CASCADE".encode())
+
+
+def _seconds(work: Callable[[], object]) -> float:
+    started = time.perf_counter()
+    work()
+    return time.perf_counter() - started

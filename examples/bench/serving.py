@@ -1,0 +1,271 @@
+"""Compares predictions of the deployed flights model with baselines that look up no features.
+
+All servers run one after another with the same C client: in a closed loop on 1 and 8 keep-alive
+connections, then at half of their maximum load. The baselines are bare uvicorn with ONNX Runtime
+(the upper bound), stock Ray Serve with XGBoost, and MLServer if there is one.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import orjson
+import psutil
+
+from tondo.app.catalog.specs import CHAMPION
+from tondo.app.cluster.service.ports import free_port
+from tondo.app.cluster.service.replica import make_replica
+from tondo.app.errors import NotFound, Unavailable
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.arms.replica import NoExporter
+from tondo.examples.bench.cpu import Group, cost, serving_processes
+from tondo.examples.bench.deployed import deployed_target, running_cluster
+from tondo.examples.bench.load import (
+    MOST,
+    SEED,
+    OpenLoop,
+    Target,
+    build_client,
+    closed_loops,
+    open_loop,
+    saturated,
+)
+from tondo.examples.bench.models import measure_models
+from tondo.examples.bench.prediction_parts import profile, steps
+from tondo.examples.bench.processes import HOST, family_of, running
+from tondo.examples.bench.replica_load import by_replicas, flood, two_tiers
+from tondo.examples.bench.report import Json, checked_size, environment, in_new_process, report
+from tondo.examples.bench.rows import by_format, repeated, with_entities, with_features
+from tondo.examples.demo.stage import FAMILY
+from tondo.serving.models.desired import load_state
+from tondo.training.package import Package, input_names, load_package
+from tondo.training.package.runtimes import FILES
+
+REQUESTS = 270_336
+"""Enough for a stable p99."""
+_SECONDS = 3.0
+_BATCH = 10_000
+_MODELS = 2_500
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Measures the deployed model. Raises Unavailable or NotFound if there is none.
+
+    ``size`` is the number of requests in the open loop; the other long parts shrink with it. Raises
+    BadInput if it is too small.
+    """
+    requests = checked_size(size, REQUESTS, 1_000, "requests")
+    share = min(1.0, requests / REQUESTS)
+    for_p99 = max(2_000, round(share * 5_000))
+    cluster = running_cluster(platform)
+    package, ours = _champion(platform), deployed_target(platform)
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as scratch:
+        folder = Path(scratch)
+        client = build_client(folder)
+        baselines = _baselines(package, folder, platform.settings.bench.mlserver_python)
+        loops, values = {"ours": closed_loops(client, ours, _SECONDS)}, Json()
+        for name, baseline in baselines.items():
+            with running(baseline.command, baseline.ready) as process:
+                loops[name] = closed_loops(client, baseline.target, _SECONDS)
+                values |= _loaded(client, name, baseline.target, process, loops[name])
+        groups = serving_processes(cluster)  # now, as HAProxy starts anew when its routes change
+        values |= sustained(client, ours, groups, requests)
+        sizes = [process.memory_info().rss for process in groups["replicas"]]
+        values["replica_memory_bytes"] = max(sizes)
+        values |= by_format(client, _targets_of_rows(package, ours), groups["replicas"])
+        with two_tiers(folder / "tiers", _BATCH) as tiers:
+            values |= flood(client, tiers, for_p99)
+        values |= by_replicas(client, folder / "counts", for_p99)
+    many = in_new_process(measure_models, max(100, round(share * _MODELS)))["values"]
+    answers = loops["ours"].values()
+    return report(
+        "serving",
+        seed=SEED,
+        baseline="bare uvicorn with ONNX Runtime, and stock Ray Serve, features given",
+        values={
+            **{
+                f"{name}_{connections}": result
+                for name, results in loops.items()
+                for connections, result in results.items()
+            },
+            **values,
+            "requests": sum(each["requests"] for each in answers) + values["open_loop_requests"],
+            "errors": sum(each["errors"] for each in answers) + values["open_loop_errors"],
+            "many_models": many["models"],
+            "many_models_p95_ms": many["p95_ms"],
+            "cold_load_p99_ms": many["cold_p99_ms"],
+            "steps_us": _steps(platform, ours),
+        },
+        ratios={
+            **_ratios(loops),
+            "tier1_p99_under_flood": values["tier1_p99_under_flood_ms"]
+            / values["tier1_p99_alone_ms"],
+            "cpu_with_4_replicas": values["cpu_us_with_4_replicas"]
+            / values["cpu_us_with_1_replicas"],
+        },
+        packages=("ray", "onnxruntime"),
+    )
+
+
+def run_profile(platform: Platform) -> Json:
+    """Says what the deployed model's predictions spend CPU time on. Raises Unavailable."""
+    groups = serving_processes(running_cluster(platform))
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as folder:
+        values = profile(build_client(Path(folder)), deployed_target(platform), groups)
+    return {"name": "serving", "environment": environment(("ray",)), "values": values}
+
+
+@dataclass(frozen=True, slots=True)
+class _Baseline:
+    """A server to compare with: its command, where it says that it is ready, and its requests."""
+
+    command: Sequence[str]
+    ready: str
+    target: Target
+
+
+def _baselines(package: Package, folder: Path, mlserver_python: str) -> dict[str, _Baseline]:
+    """All baselines, which receive one row of features with each request."""
+    from tondo.training.package.runtimes.conversion import convert_to_onnx
+
+    matrix: Any = package.prepare_table(package.samples().slice(0, 1))
+    row = np.nan_to_num(matrix[0]).tolist()  # JSON has no NaN
+    native, onnx = package.path / FILES["xgboost"], folder / FILES["onnx"]
+    convert_to_onnx(native, onnx, len(row))
+    baselines = {
+        "bare": _baseline("bare", onnx, row),
+        "stock": _baseline("stock_serve", native, row),
+    }
+    if mlserver_python:
+        baselines["mlserver"] = _mlserver(mlserver_python, native, row, folder / "mlserver")
+    return baselines
+
+
+def _baseline(module: str, model: Path, row: Sequence[float]) -> _Baseline:
+    port = free_port()
+    command = [sys.executable, "-m", f"tondo.examples.bench.arms.{module}", str(model), str(port)]
+    url = f"http://{HOST}:{port}/"
+    return _Baseline(command, url, Target(f"{url}predict", [orjson.dumps({"features": row})]))
+
+
+def _mlserver(python: str, model: Path, row: Sequence[float], folder: Path) -> _Baseline:
+    """MLServer with one model, in an environment of its own."""
+    ports = {f"{name}_port": free_port() for name in ("http", "grpc", "metrics")}
+    implementation = "mlserver_xgboost.XGBoostModel"
+    parameters = {"uri": str(model)}
+    settings = {
+        "settings": {"host": HOST, "parallel_workers": 0, "debug": False, **ports},
+        "model-settings": {
+            "name": "model", "implementation": implementation, "parameters": parameters,
+        },
+    }  # fmt: skip
+    folder.mkdir()
+    for name, content in settings.items():
+        (folder / f"{name}.json").write_text(json.dumps(content))
+    tensor = {"name": "features", "datatype": "FP32", "shape": [1, len(row)], "data": row}
+    url = f"http://{HOST}:{ports['http_port']}/v2"
+    return _Baseline(
+        [str(Path(python).with_name("mlserver")), "start", str(folder)],
+        f"{url}/health/ready",
+        Target(f"{url}/models/model/infer", [orjson.dumps({"inputs": [tensor]})]),
+    )
+
+
+def _loaded(
+    client: Path, name: str, target: Target, process: psutil.Process, loops: Mapping[int, Json]
+) -> Json:
+    """The CPU time and the tail latencies of a baseline under load."""
+    requests = round(loops[MOST]["requests_per_s"] * _SECONDS)
+    load = sustained(client, target, {"server": family_of(process)}, requests, part=1)
+    figures = ("cpu_us_per_prediction", "open_loop_p95_ms", "open_loop_p99_ms")
+    values = {f"{name}_{figure}": load[figure] for figure in figures}
+    if name == "bare":
+        (body,) = target.bodies
+        rows = orjson.dumps({"features": repeated([orjson.loads(body)["features"]])})
+        large = by_format(client, {name: Target(target.url, [rows])}, [process])
+        values["rows_per_s_bare"] = large["rows_per_s_bare"]
+    return values
+
+
+def sustained(
+    client: Path, target: Target, groups: Mapping[str, Group], requests: int, part: int = 20
+) -> Json:
+    """Saturates the target with one in ``part`` requests, then sends all at half that rate.
+
+    ``groups`` are its processes.
+    """
+    full = cost(lambda: saturated(client, target, requests // part, MOST), groups)
+    rate = full.measured["requests_per_s"] / 2
+    stolen = _stolen_s()
+    half = open_loop(client, target, OpenLoop(rate, requests))
+    stolen = _stolen_s() - stolen
+    used = {name: full.us_per_answer(name) for name in groups}
+    return {
+        "open_loop_requests": half["requests"],
+        "open_loop_errors": half["errors"],
+        "open_loop_requests_per_s": round(rate, 1),
+        **{f"open_loop_{name}_ms": half[f"{name}_us"] / 1_000 for name in ("p50", "p95", "p99")},
+        "open_loop_stolen_cpu_s": round(stolen, 2),
+        "cpu_us_per_prediction": round(sum(used.values()), 1),
+        **{f"{name}_cpu_us_per_prediction": us for name, us in used.items()},
+    }
+
+
+def _stolen_s() -> float:
+    """The CPU time that the host has taken from this virtual machine since its start.
+
+    If it is high, tail latencies say little about the service.
+    """
+    return float(getattr(psutil.cpu_times(), "steal", 0.0))
+
+
+def _ratios(loops: Mapping[str, Mapping[int, Json]]) -> dict[str, float | None]:
+    """The requests per second and latencies of ours ÷ those of the baselines."""
+    ours, bare = loops["ours"], loops["bare"]
+    return {
+        "throughput_vs_bare_1": ours[1]["requests_per_s"] / bare[1]["requests_per_s"],
+        "p50_vs_bare": ours[1]["p50_us"] / bare[1]["p50_us"],
+        "p99_vs_bare": ours[1]["p99_us"] / bare[1]["p99_us"],
+        **{
+            f"throughput_vs_{name}": ours[MOST]["requests_per_s"] / baseline[MOST]["requests_per_s"]
+            for name, baseline in loops.items()
+            if name != "ours"
+        },
+    }
+
+
+def _targets_of_rows(package: Package, ours: Target) -> dict[str, Target]:
+    """A request with many rows in every format."""
+    columns = list(input_names(package.manifest.columns))
+    matrix: Any = package.prepare_table(package.samples())
+    url = ours.url.replace("/v1/", "/v2/").replace("/predict", "/infer")
+    requests = [orjson.loads(body) for body in ours.bodies]
+    return with_features(url, ours.key, columns, matrix) | with_entities(
+        ours.url, ours.key, requests
+    )
+
+
+def _steps(platform: Platform, target: Target) -> Json:
+    """Measures the steps of a request in this process, in a replica like those of the platform."""
+    replica = make_replica(platform, NoExporter())  # not started: it writes no log
+    state = load_state(replica.state_file)
+    if state is None:
+        raise Unavailable("the replicas have no models to serve", "Run tondo status.")
+    replica.slots.apply(state)
+    return steps(replica.app, replica.predictor.model(FAMILY), target)
+
+
+def _champion(platform: Platform) -> Package:
+    with platform.gallery() as gallery:
+        try:
+            version = gallery.get(FAMILY, CHAMPION)
+        except NotFound as error:
+            raise NotFound(error.what, "Run tondo demo to train and deploy one.") from None
+    return load_package(platform.artifacts().path(version.digest), version.digest)

@@ -1,0 +1,306 @@
+"""Benchmarks a stream worker on one core, with five aggregations over a full day.
+
+``json`` reads events in JSON from the log into the online store and the checkpoint, block by block
+like the worker. ``topic`` does the same while another process copies the events into the log, from
+messages in JSON or Avro that a consumer of Kafka has already fetched. ``arrow`` does it without log
+and parsing, for events that are columns already. ``freshness`` is the time from an event's due time
+to the flush that makes it readable, at half the target rate. The log is Kafka if the settings
+select it (TONDO_STREAM_LOG=kafka), else the embedded one. All other data is in a temporary folder.
+"""
+
+from __future__ import annotations
+
+import gc
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from functools import partial
+from multiprocessing import get_context
+from multiprocessing.synchronize import Barrier
+from pathlib import Path
+from typing import Any
+from uuid import uuid4
+
+import numpy as np
+import orjson
+import pyarrow as pa
+
+from tondo.app.errors import Unavailable
+from tondo.app.installation.compose import Platform, kafka_log
+from tondo.examples.bench.report import Json, Measured, checked_size, measured, report
+from tondo.examples.bench.synthetic_payments import SEED, SOURCE, TOPIC, VIEW, Payments, Rows
+from tondo.examples.bench.synthetic_topic import Messages, PaymentsRegistry, encoders
+from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.shares import shares
+from tondo.features.clock import SystemClock
+from tondo.features.definitions import FeatureView
+from tondo.features.offline.memory import MemoryLake
+from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.materialize import view_id
+from tondo.features.online.store import Version
+from tondo.features.stream.checkpoint import Checkpoint
+from tondo.features.stream.embedded import EmbeddedLog
+from tondo.features.stream.generation import Generation, Progress, space_of
+from tondo.features.stream.landing import ALLOCATIONS, BLOCK
+from tondo.features.stream.log import EventLog
+from tondo.features.stream.pace import SETTLING, Pace
+from tondo.features.stream.processor import StreamProcessor
+from tondo.features.stream.topics.conversion import Conversion
+from tondo.features.stream.topics.decoding import decoder
+from tondo.features.stream.topics.feed import TopicFeed
+from tondo.features.stream.topics.history import History
+from tondo.features.view_test import events_table
+
+EVENTS = 200_000
+ENTITIES = 1_000
+RATE = 10_000
+"""Events/s for the freshness measurement: half of a worker's target of 20,000."""
+_BATCH_S, _START_S = 0.02, 300
+OpenLog = Callable[[], Any]
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Runs all parts; ``size`` is the number of events. Raises BadInput below 1,000."""
+    events = checked_size(size, EVENTS, 1_000)
+    payments = Payments(SystemClock(), min(ENTITIES, events // 10))
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as opened:
+        root, pause_s = Path(folder), platform.settings.stream.flush_s / 2
+        log_kind, log, open_log = opened.enter_context(_log(platform, root))
+        worker = Worker(root / "json", log, payments, pause_s)
+        from_json = worker.catch_up(payments.rows(events))
+        topics = {
+            name: worker.follow(payments.rows(events), name, open_log).seconds
+            for name in encoders()
+        }
+        delays_ms = worker.freshness(payments, min(events, 5 * RATE))
+        cells, state = worker.sizes()
+        worker.close()
+        from_arrow = _arrow(root / "arrow", payments, events, pause_s)
+        bare, avro_s = _bare(payments.rows(events)), topics.get("avro")
+    return report(
+        "stream",
+        seed=SEED,
+        baseline="a loop over the same JSON that keeps five running numbers per entity, without "
+        "windows, exact sums or storage",
+        values={
+            "log": log_kind,
+            "events": events,
+            "entities": payments.entities,
+            "aggregations": len(VIEW.features),
+            "events_per_s_json": round(events / from_json.seconds),
+            "events_per_cpu_s_json": round(events / from_json.cpu_s),
+            "events_per_s_topic": round(events / topics["json"]),
+            "events_per_s_arrow": round(events / from_arrow.seconds),
+            "events_per_cpu_s_arrow": round(events / from_arrow.cpu_s),
+            "freshness_p50_ms": round(float(np.percentile(delays_ms, 50)), 1),
+            "freshness_p99_ms": round(float(np.percentile(delays_ms, 99)), 1),
+            "freshness_events_per_s": RATE,
+            "state_bytes_per_key": state,
+            "online_bytes_per_key": cells,
+        },
+        ratios={
+            "topic_rate_vs_own_log": from_json.seconds / topics["json"],
+            "avro_topic_rate_vs_own_log": avro_s and from_json.seconds / avro_s,
+            "json_time_vs_bare_loop": from_json.seconds / bare.seconds,
+            "arrow_time_vs_bare_loop": from_arrow.seconds / bare.seconds,
+        },
+        packages=("numpy", "pyarrow", "lmdb"),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Joined:
+    """The lake and the log of what events are joined with."""
+
+    lake: MemoryLake
+    log: EventLog
+
+
+class Worker:
+    """One partition's processor, driven like in its actor."""
+
+    def __init__(
+        self,
+        folder: Path,
+        log: EventLog,
+        payments: Payments,
+        pause_s: float,
+        view: FeatureView = VIEW,
+        joined: Joined | None = None,
+    ) -> None:
+        self._log, self._store = log, _store(folder / "online", payments.version(view))
+        self._pause_s, self._thresholds = pause_s, gc.get_threshold()
+        gc.set_threshold(ALLOCATIONS)
+        self._checkpoint = Checkpoint(folder / "checkpoint")
+        self._settling_us = 0 if joined is None else SETTLING
+        self._processor = StreamProcessor(
+            view.source, [view], 0, log=log, checkpoint=self._checkpoint, store=self._store,
+            lake=MemoryLake() if joined is None else joined.lake,
+            open_log=None if joined is None else lambda source: joined.log,
+        )  # fmt: skip
+        self.catch_up(payments.history())
+
+    def catch_up(self, rows: Rows) -> Measured:
+        """Appends rows, then measures the time until all are online."""
+        for start in range(0, len(rows), BLOCK):
+            self._log.append(0, rows[start : start + BLOCK])
+        return measured(self._read_all)[1]
+
+    def follow(self, rows: Rows, format: str, open_log: OpenLog) -> Measured:
+        """The time until the messages of a topic are online, while another process copies them."""
+        log: Any = self._log
+        end, context = log.end(0) + len(rows), get_context("spawn")
+        log.close()  # so that the other process can append
+        ready = context.Barrier(2, timeout=_START_S)
+        copier = context.Process(target=_copy, args=(rows, format, open_log, ready), daemon=True)
+        copier.start()
+        ready.wait()
+
+        def read() -> None:
+            while self._processor.offset < end and not copier.exitcode:
+                self._read_all()
+                time.sleep(0.001)
+
+        result = measured(read)[1]
+        copier.join()
+        if copier.exitcode:
+            raise Unavailable("the process that copies the topic failed", "See its error above.")
+        self._read_all()
+        return result
+
+    def freshness(self, payments: Payments, events: int) -> list[float]:
+        """The milliseconds until each batch of an open loop is readable."""
+        batches = int(events / (RATE * _BATCH_S))
+        rows = [payments.rows(int(RATE * _BATCH_S)) for _ in range(batches)]
+        appended: list[tuple[int, float]] = []
+
+        def produce() -> None:
+            started = time.perf_counter()
+            for number, batch in enumerate(rows):
+                due = started + number * _BATCH_S
+                time.sleep(max(0.0, due - time.perf_counter()))
+                appended.append((self._log.append(0, batch), due))
+
+        threading.Thread(target=produce, daemon=True).start()
+        delays_ms, pace = list[float](), Pace(self._pause_s / 2)
+        while len(delays_ms) < batches:
+            before = SystemClock().now() - self._settling_us
+            is_behind = self._processor.step(before=before) > 0
+            if not pace.is_due(is_behind):
+                continue
+            self._processor.flush()
+            now = time.perf_counter()
+            new, offset = appended[len(delays_ms) :], self._processor.offset
+            delays_ms += [1_000 * (now - due) for end, due in new if end <= offset]
+            if not is_behind:
+                time.sleep(self._pause_s)
+        return delays_ms
+
+    def sizes(self) -> tuple[int, int]:
+        """The mean bytes per entity in the online store and in the checkpoint."""
+        (version,) = self._store.versions(view_id(VIEW))
+        states = dict(self._checkpoint.scan(space_of(version)))
+        entities = self._store.read([(version.view, key) for key in states], SystemClock().now())
+        cells = [len(cell) for entity in entities for cell in entity.heads if cell is not None]
+        return sum(cells) // len(cells), sum(map(len, states.values())) // len(states)
+
+    def close(self) -> None:
+        """Releases the partition."""
+        self._processor.close()
+        gc.set_threshold(*self._thresholds)
+
+    def _read_all(self) -> None:
+        is_behind, pace = True, Pace(self._pause_s / 2)
+        while is_behind:
+            is_behind = self._processor.step() > 0
+            if pace.is_due(is_behind):
+                self._processor.flush()
+
+
+def _copy(rows: Rows, format: str, open_log: OpenLog, ready: Barrier) -> None:
+    """Copies the rows as messages, as a worker's TopicCopier does."""
+    messages, log = Messages(rows, encoders()[format]), open_log()
+    conversion = Conversion(TOPIC, decoder(PaymentsRegistry()))
+    conversion(Messages(rows[:1], encoders()[format]).read(1, 0))  # imports what it needs
+    log.append(0, rows[:1])  # hides the position of an earlier run
+    history = History(TOPIC, 0, MemoryLake(), SystemClock())
+    gc.set_threshold(ALLOCATIONS)
+    with closing(TopicFeed(log, 0, messages, conversion, history)) as feed:
+        feed.settle()  # indexes the existing log, which a copier does only when it starts
+        ready.wait()
+        while messages.rest:
+            feed.step()
+
+
+def _arrow(folder: Path, payments: Payments, events: int, pause_s: float) -> Measured:
+    """Processes columns into stored cells and states, block by block."""
+    version, algebra = payments.version(), ViewAlgebra(VIEW)
+    store = _store(folder / "online", version)
+    with Checkpoint(folder / "checkpoint") as checkpoint:
+        generation = Generation(Progress(version, None, version.cut), algebra, checkpoint)
+
+        def process(blocks: list[pa.Table], start: int) -> None:
+            pace, last = Pace(pause_s / 2), start + len(blocks) - 1
+            for offset, block in enumerate(blocks, start):
+                generation.add(shares(algebra, block), block)
+                if not pace.is_due(is_behind=offset < last):
+                    continue
+                cells, changes = generation.settled()
+                store.write_head(version, 0, cells, generation.head(offset))
+                checkpoint.save(offset, changes)
+                generation.saved()
+
+        before = _blocks(payments.history())
+        process(before, 1)
+        blocks = _blocks(payments.rows(events))
+        return measured(lambda: process(blocks, len(before) + 1))[1]
+
+
+def _blocks(rows: Rows) -> list[pa.Table]:
+    """Rows as columns, in blocks of a worker's size."""
+    now = SystemClock().now()
+    table = events_table(SOURCE, [row | {"known": now} for row in rows])
+    return [table.slice(start, BLOCK) for start in range(0, table.num_rows, BLOCK)]
+
+
+def _bare(rows: Rows) -> Measured:
+    """The baseline."""
+    texts = [orjson.dumps(row) for row in rows]
+    cards: dict[str, tuple[int, float, float, float, float]] = {}
+
+    def loop() -> None:
+        for text in texts:
+            row = orjson.loads(text)
+            amount = row["amount"]
+            number, sum_, _, most, _ = cards.get(row["card"], (0, 0.0, 0.0, amount, amount))
+            number, sum_ = number + 1, sum_ + amount
+            cards[row["card"]] = number, sum_, sum_ / number, max(most, amount), amount
+
+    return measured(loop)[1]
+
+
+def _store(folder: Path, version: Version) -> LmdbStore:
+    store = LmdbStore(folder)
+    store.write_tail(version, [])
+    store.publish(version)
+    return store
+
+
+@contextmanager
+def _log(platform: Platform, root: Path) -> Iterator[tuple[str, EventLog, OpenLog]]:
+    """A temporary log with one partition."""
+    settings = platform.settings.stream
+    if settings.log != "kafka":
+        open_log: OpenLog = partial(EmbeddedLog, root / "log", 1, SystemClock())
+        with open_log() as log:
+            yield "embedded (for Kafka: TONDO_STREAM_LOG=kafka)", log, open_log
+        return
+    open_log = partial(kafka_log, settings, f"bench-{uuid4().hex[:12]}", 1, SystemClock())
+    kafka: Any = open_log()
+    try:
+        yield "kafka", kafka, open_log
+    finally:
+        kafka.remove()

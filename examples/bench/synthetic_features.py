@@ -1,0 +1,112 @@
+"""Synthetic online features for benchmarks: those of the flights example, and fifty of a card.
+
+There are as many flights as New York's airports have in a day, with the example's views, entities
+and windows. Every view has a tail up to six hours ago, and a head with the rest.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+
+from tondo.app.projects.service.loading.paths import load_library
+from tondo.examples.bench.synthetic_payments import AGGREGATIONS, SEED, SOURCE, VIEW, amount
+from tondo.examples.demo.stage import PROJECT, SERVICE
+from tondo.features import Aggregation, FeatureService, FeatureView, Source, hours
+from tondo.features.algebra.state import EntityState
+from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.shares import shares
+from tondo.features.dtypes import to_arrow
+from tondo.features.library import Library
+from tondo.features.online.materialize import view_id
+from tondo.features.online.store import Cell, Head, OnlineStore, Version
+from tondo.features.online.tail_cells import tail_cells
+from tondo.features.plan import ServicePlan, resolve
+
+_DAYS, _HEAD_HOURS = 8, 6
+_HEARD = 3_600_000_000
+"""The streams are at rest, so replicas would soon take their silence (µs) for a failure."""
+_WINDOWS_H = (1, 3, 24, 72, 168)
+_ABOVE = (0.0, 10.0, 20.0, 40.0, 80.0)
+_ENTITIES = {"carrier": 16, "origin": 3, "dest": 100, "tailnum": 4_000, "card": 1_000}
+
+
+def flights_plan(views: int | None = None) -> ServicePlan:
+    """All stored features that the example's model reads, or those of its first views."""
+    library = load_library(PROJECT)
+    plan = resolve(library, SERVICE)
+    stored = {view.role for view in plan.views[:views]}
+    return resolve(library, ",".join(o.ref for o in plan.outputs if o.view in stored))
+
+
+def fifty_plan() -> ServicePlan:
+    """Fifty features of a card, half of them over windows."""
+    features: dict[str, Aggregation] = {}
+    for name, aggregation in AGGREGATIONS.items():
+        features |= {f"{name}_{width}h": aggregation.over(hours(width)) for width in _WINDOWS_H}
+        features |= {
+            f"{name}_above_{least:.0f}": aggregation.where(amount > least) for least in _ABOVE
+        }
+    view = FeatureView("fifty", entity=VIEW.entity, source=SOURCE, features=features)
+    return resolve(Library.from_definitions([view, FeatureService("fifty", [view])]), "fifty")
+
+
+def fill(store: OnlineStore, plan: ServicePlan, events: int, now: int) -> int:
+    """Publishes a version of every view of a plan; returns the number of cells."""
+    cut, total = now - _HEAD_HOURS * 3_600_000_000, 0
+    for view in {part.view.name: part.view for part in plan.views}.values():
+        table = random_events(view.source, events, now)
+        available = table.column(view.source.available_at)
+        before = np.asarray(available.cast(pa.int64()).to_numpy() < cut)
+        version = Version(view_id(view), 1, cut, 1)
+        total += store.write_tail(version, tail_cells(view, table.filter(pa.array(before)), cut))
+        cells = list(head_cells(view, table.filter(pa.array(~before))))
+        store.write_head(version, 0, cells, Head(events, now - 1, now + _HEARD))
+        store.publish(version)
+        total += len(cells)
+    return total
+
+
+def request_rows(plan: ServicePlan, rows: int) -> list[dict[str, Any]]:
+    """Request rows, some of them for unknown entities."""
+    random = np.random.default_rng(SEED + 1)
+    columns = {name: _names(random, name, rows) for name in plan.key_columns}
+    return [dict(zip(columns, row, strict=True)) for row in zip(*columns.values(), strict=True)]
+
+
+def random_events(source: Source, events: int, now: int) -> pa.Table:
+    """Events of the last days, each available five minutes after it happened."""
+    random = np.random.default_rng(SEED)
+    times = np.sort(now - random.integers(300_000_001, _DAYS * 86_400_000_000, events))
+    columns: dict[str, pa.Array] = {}
+    for name, dtype in source.view_columns.items():
+        if name in (source.event_time, source.available_at):
+            lag = 300_000_000 if name == source.available_at else 0
+            columns[name] = pa.array(times + lag).cast(to_arrow("time"))
+        elif dtype == "float":
+            columns[name] = pa.array(np.round(random.gamma(2.0, 10.0, events), 1))
+        else:
+            columns[name] = pa.array(_names(random, name, events))
+    return pa.table(columns)
+
+
+def _names(random: np.random.Generator, name: str, size: int) -> list[str]:
+    entities = _ENTITIES.get(name)
+    numbers: Sequence[int] = range(size)
+    if entities is not None:
+        numbers = random.integers(0, entities, size).tolist()
+    return [f"{name}-{number:05d}" for number in numbers]
+
+
+def head_cells(view: FeatureView, events: pa.Table) -> Iterator[Cell]:
+    """The cells of a head that has read these events."""
+    algebra = ViewAlgebra(view)
+    partials = shares(algebra, events)
+    states = {key: EntityState(algebra.slots) for key in sorted(partials.touched)}
+    partials.add_to(states)
+    for key, state in states.items():
+        state.settle(state.newest + 1)
+        yield key, state.pack_head()

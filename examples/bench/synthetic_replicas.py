@@ -1,0 +1,101 @@
+"""Replicas of an installation with synthetic features and models, without Ray Serve and HAProxy."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import xgboost
+
+from tondo.app.cluster.service.ports import free_port
+from tondo.app.installation.home import Home
+from tondo.examples.bench.processes import HOST, running
+from tondo.examples.bench.synthetic_features import fill, flights_plan, request_rows
+from tondo.features.clock import SystemClock
+from tondo.features.dtypes import to_arrow
+from tondo.features.online.lmdb import LmdbStore
+from tondo.features.plan import ServicePlan
+from tondo.serving.inputs.policy import ServingPolicy
+from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
+from tondo.training.package import (
+    Package,
+    PackageContent,
+    bins_of,
+    compile_table,
+    matrix_columns,
+    write_package,
+)
+
+_TREES, _DEPTH = 100, 6
+_ROWS, _SEED = 5_000, 28
+_EVENTS = 20_000
+_TIERS = (1, 4)
+
+
+def write_installation(folder: Path) -> Sequence[Mapping[str, object]]:
+    """Writes features and the models ``tier-1`` and ``tier-4``; returns request rows for them."""
+    home, plan = Home(folder), flights_plan()
+    fill(LmdbStore(home.online), plan, _EVENTS, SystemClock().now())
+    package = write_model(folder / "package", plan)
+    models = [
+        DesiredModel(f"tier-{tier}", 1, str(package.path), package.digest, tier=tier)
+        for tier in _TIERS
+    ]
+    policies = [ServingPolicy(f"tier-{tier}", tier=tier) for tier in _TIERS]
+    save_state(home.serving_state, DesiredState(tuple(models), (), 1, tuple(policies)))
+    return request_rows(plan, 1_000)
+
+
+@contextmanager
+def replica(folder: Path, *prefix: str) -> Iterator[str]:
+    """Runs a replica of the installation in a folder, in its own process; yields its address.
+
+    ``prefix`` is a command such as ``nice`` that runs it.
+    """
+    port = free_port()
+    command = [*prefix, sys.executable, "-m", "tondo.examples.bench.arms.replica", str(port)]
+    url = f"http://{HOST}:{port}"
+    ready = f"{url}/v2/health/ready"
+    with running(command, ready, TONDO_HOME=str(folder), TONDO_HTTP_AUTH="off"):
+        yield url
+
+
+def write_model(folder: Path, plan: ServicePlan) -> Package:
+    """Trains a hundred trees of depth six on random features; writes and loads their package."""
+    random = np.random.default_rng(_SEED)
+    rows = pa.table(
+        {
+            output.column: pa.array(_values(random, output.dtype)).cast(to_arrow(output.dtype))
+            for output in plan.outputs
+        }
+    )
+    columns = matrix_columns(plan)
+    matrix = compile_table(plan, columns)(rows)
+    label = (matrix[:, 0] + random.normal(size=_ROWS) > np.median(matrix[:, 0])).astype(float)
+    parameters = {"objective": "binary:logistic", "max_depth": _DEPTH, "nthread": 1}
+    booster = xgboost.train(parameters, xgboost.DMatrix(matrix, label=label), _TREES)
+    content = PackageContent(
+        family="bench",
+        plan=plan,
+        columns=columns,
+        model=bytes(booster.save_raw("ubj")),
+        objective="binary:logistic",
+        samples=rows.slice(0, 50),
+        reference={columns[0].name: bins_of(matrix[:, 0])},
+        score_rows=matrix[:500],
+        primary_metric="auc",
+    )
+    return write_package(folder, content)
+
+
+def _values(random: np.random.Generator, dtype: str) -> list[object]:
+    numbers = random.gamma(2.0, 10.0, _ROWS)
+    if dtype == "str":
+        return [f"name-{int(number)}" for number in numbers]
+    if dtype == "bool":
+        return [bool(number > 20) for number in numbers]
+    return numbers.tolist() if dtype == "float" else [int(number) for number in numbers]

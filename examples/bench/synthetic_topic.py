@@ -1,0 +1,78 @@
+"""The synthetic payments as messages of a topic, in JSON or in Avro."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from importlib.util import find_spec
+from io import BytesIO
+from typing import Any
+from uuid import UUID
+
+import orjson
+
+from tondo.examples.bench.synthetic_payments import Rows
+from tondo.features.stream.topics.conversion import Message
+from tondo.features.stream.topics.feed import Reader
+from tondo.features.stream.topics.registry import Registry, Schema
+
+Encode = Callable[[dict[str, Any]], bytes]
+_MICROS = {"type": "long", "logicalType": "timestamp-micros"}
+_TYPES = {"card": "string", "amount": "double", "at": _MICROS}
+_FIELDS = [{"name": name, "type": kind} for name, kind in _TYPES.items()]
+_SCHEMA = {"type": "record", "name": "Tap", "fields": _FIELDS}
+_FIRST_SCHEMA = b"\0\0\0\0\1"
+
+
+def encoders() -> dict[str, Encode]:
+    """How producers write a payment, by format. Avro needs the extra ``kafka``."""
+    if find_spec("fastavro") is None:
+        return {"json": orjson.dumps}
+    from fastavro import parse_schema, schemaless_writer
+
+    schema = parse_schema(_SCHEMA)
+
+    def avro(row: dict[str, Any]) -> bytes:
+        schemaless_writer(written := BytesIO(), schema, row)
+        return _FIRST_SCHEMA + written.getvalue()
+
+    return {"json": orjson.dumps, "avro": avro}
+
+
+class PaymentsRegistry(Registry):
+    """A schema registry without a server, which has only the schema of the payments."""
+
+    def __init__(self) -> None:
+        super().__init__("", None, 0)
+
+    def schema(self, schema_id: int | UUID) -> Schema:
+        return Schema("AVRO", orjson.dumps(_SCHEMA).decode(), {})
+
+
+class Messages(Reader):
+    """Implements the reader of a topic for messages in memory, from after the topic's history."""
+
+    def __init__(self, rows: Rows, encode: Encode) -> None:
+        self.rest = [encode({name: row[name] for name in _TYPES}) for row in reversed(rows)]
+        self._offset = 0
+
+    def describe(self) -> tuple[str, int]:
+        return "payments", 1
+
+    def ends(self, partition: int) -> tuple[int, int]:
+        return 0, self._offset + len(self.rest)
+
+    def go_to(self, positions: Mapping[int, int]) -> None:
+        """There is only one place to read."""
+
+    def read(self, limit: int, seconds: float) -> Sequence[Message]:
+        first, self._offset = self._offset, self._offset + min(limit, len(self.rest))
+        return [Message(0, n, 0, False, b"", self.rest.pop()) for n in range(first, self._offset)]
+
+    def is_at_end(self) -> bool:
+        return True
+
+    def show(self, positions: Mapping[int, int]) -> None:
+        """Does nothing: the benchmark reads no metrics."""
+
+    def close(self) -> None:
+        """There is no connection."""

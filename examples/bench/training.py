@@ -1,0 +1,165 @@
+"""Compares XGBoost on Ray Train with plain XGBoost: the time per round, and the overhead.
+
+Both train once, on the same files with the same threads. The time per round is measured between the
+first and the last reported checkpoint. It therefore excludes starting workers and reading files,
+which ``overhead_s`` includes.
+"""
+
+from __future__ import annotations
+
+import tempfile
+import time
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import xgboost
+
+from tondo.app.errors import Unavailable
+from tondo.app.installation.cluster import connect
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.report import Json, checked_size, report
+from tondo.examples.bench.training_loops import compare_network, compare_search, compare_slow_search
+from tondo.examples.demo.plain import fit, read_matrices
+from tondo.features.extras import is_missing
+from tondo.training.dataset import Split, write_split
+from tondo.training.trainers.port import Trainer, TrainingJob
+
+SEED = 2013
+ROWS, SEARCH_ROWS = 200_000, 10_000
+_COLUMNS = 28
+_ROUNDS, _STRETCH = 240, 20
+_PARAMETERS = {"objective": "binary:logistic", "max_depth": 6, "learning_rate": 0.1}
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Trains with both; ``size`` is the number of rows.
+
+    Raises Unavailable if the platform is not up, BadInput below 1,000 rows.
+    """
+    rows, cluster = checked_size(size, ROWS, 1_000, "rows"), platform.cluster()
+    if cluster is None:
+        raise Unavailable("Ray Train needs the platform", "Run tondo up.")
+    from tondo.training.on_ray import RayTrainer
+
+    connect(cluster)
+    root = platform.home.training / "bench"
+    root.mkdir(parents=True, exist_ok=True)
+    baselines = ["XGBoost in one process on the same files, the same rounds and threads"]
+    with tempfile.TemporaryDirectory(dir=root) as scratch:
+        folder = Path(scratch)
+        job, runs = _job(folder, rows), folder / "runs"
+        ours, plain = _timed_fit(RayTrainer(runs), job), _timed_plain_fit(job)
+        # One worker with both cores, and two with one each.
+        both = _timed_fit(RayTrainer(runs, cpus=2), replace(job, name="both", threads=2))
+        two = _timed_fit(RayTrainer(runs, workers=2), replace(job, name="two"))
+        values = {
+            "overhead_s": round(ours.seconds - plain.seconds, 3),
+            "ray_s": round(ours.seconds, 3),
+            "plain_s": round(plain.seconds, 3),
+            "round_ms": round(1_000 * ours.round_seconds, 3),
+            "plain_round_ms": round(1_000 * plain.round_seconds, 3),
+            "rounds": job.rounds,
+            "two_workers_s": round(two.seconds, 3),
+        }
+        ratios = {
+            "round_time_vs_plain_xgboost": ours.round_seconds / plain.round_seconds,
+            "two_workers_vs_one": two.round_seconds / both.round_seconds,
+        }
+        if not is_missing("torch"):
+            speed, plain_speed = compare_network(job)
+            values |= {"network_rows_per_s": speed, "plain_network_rows_per_s": plain_speed}
+            ratios["network_speed_vs_plain_loop"] = speed / plain_speed
+            baselines.append("a plain loop in PyTorch")
+        if not is_missing("optuna"):
+            job = _job(folder, min(rows, SEARCH_ROWS))
+            search = compare_search(job, folder / "search")
+            slow = compare_slow_search(job, folder / "slow")
+            values |= search | slow
+            for kind, seconds in (("search", search), ("slow_search", slow)):
+                ratio = seconds[f"{kind}_s"] / seconds[f"plain_{kind}_s"]
+                ratios[f"{kind}_time_vs_plain_optuna"] = ratio
+            baselines.append("Optuna in a plain loop")
+    return report(
+        "training",
+        seed=SEED,
+        baseline="; ".join(baselines),
+        values=values,
+        ratios=ratios,
+        packages=("ray", "xgboost"),
+    )
+
+
+def _job(folder: Path, rows: int) -> TrainingJob:
+    """A training job with synthetic data, whose label depends on some of the columns."""
+    random = np.random.default_rng(SEED)
+    paths = {}
+    for name, size in (("train", rows), ("validate", rows // 5)):
+        matrix = random.normal(size=(size, _COLUMNS)).astype(np.float32)
+        score = matrix[:, 0] + matrix[:, 1] * matrix[:, 2] + random.normal(size=size)
+        split = Split(pa.table({}), matrix, (score > 0).astype(np.float64))
+        paths[name] = write_split(folder / f"{name}.parquet", split)
+    return TrainingJob(
+        name="bench",
+        train=paths["train"],
+        validate=paths["validate"],
+        parameters=_PARAMETERS,
+        rounds=_ROUNDS,
+        early_stopping=0,
+        report_every=_STRETCH,
+        seed=SEED,
+        metric="auc",
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Duration:
+    """The seconds of a training, and of one round."""
+
+    seconds: float
+    round_seconds: float
+
+
+class _Stopwatch(xgboost.callback.TrainingCallback):  # type: ignore[misc]
+    """Records the times at which rounds are finished."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._started = time.perf_counter()
+        self._finished: list[tuple[float, int]] = []
+
+    def note(self, rounds: int) -> None:
+        """Records that so many rounds are done; repeated reports are ignored."""
+        if not self._finished or rounds > self._finished[-1][1]:
+            self._finished.append((time.perf_counter(), rounds))
+
+    def after_iteration(self, model: Any, epoch: int, evals_log: Any) -> bool:
+        """Records a round and lets the training continue."""
+        self.note(epoch + 1)
+        return False
+
+    def stop(self) -> _Duration:
+        """The total time, and the time per round between the first and the last record."""
+        seconds = time.perf_counter() - self._started
+        if len(self._finished) < 2:
+            raise Unavailable(
+                "too few checkpoints were reported to time a round", "Use a larger --size."
+            )
+        (first, before), (last, after) = self._finished[0], self._finished[-1]
+        return _Duration(seconds, (last - first) / (after - before))
+
+
+def _timed_fit(trainer: Trainer, job: TrainingJob) -> _Duration:
+    watch = _Stopwatch()
+    trainer.fit(job, lambda progress: watch.note(progress.done))
+    return watch.stop()
+
+
+def _timed_plain_fit(job: TrainingJob) -> _Duration:
+    watch = _Stopwatch()
+    fixed = {"nthread": job.threads, "seed": job.seed, "eval_metric": job.metric}
+    matrices = read_matrices(job.train, job.validate, job.threads)
+    fit(matrices, {**job.parameters, **fixed}, job.rounds, callbacks=[watch])
+    return watch.stop()

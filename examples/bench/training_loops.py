@@ -1,0 +1,142 @@
+"""Compares a network and a search for settings with plain loops in PyTorch and Optuna."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+from ray.tune import PlacementGroupFactory
+
+from tondo.examples.bench.report import Json
+from tondo.examples.demo.plain import fit, read_matrices
+from tondo.features.clock import SystemClock
+from tondo.training.dataset import read_split
+from tondo.training.progress import Report, silent
+from tondo.training.trainers.port import FittedModel, TrainingJob
+from tondo.training.trainers.xgboost import LocalTrainer
+from tondo.training.tuning.on_ray import Ports, Workers, search
+from tondo.training.tuning.search import Plan
+from tondo.training.tuning.space import read_space
+
+_EPOCHS, _TURNS = 5, 3
+_TRIALS, _ROUNDS = 50, 40
+_SLOW_TRIALS, _SLOW_S = 20, 10.0
+_RANGES = {"max_depth": "2..8", "learning_rate": "0.01..0.3:log", "subsample": "0.5..1.0"}
+
+
+def compare_network(job: TrainingJob) -> tuple[int, int]:
+    """The rows per second of our trainer and of the plain loop, on the same rows.
+
+    Both score the validation rows after each epoch. They take turns, and the fastest ones count.
+    """
+    from tondo.training.trainers.torch import TorchTrainer
+
+    job = replace(job, parameters={}, rounds=_EPOCHS, early_stopping=0, report_every=_EPOCHS)
+    rows = _EPOCHS * len(read_split(job.train)[1])
+    _plain_network(replace(job, rounds=1))  # the first steps of a process load half of PyTorch
+    ours = plain = 0.0
+    for _ in range(_TURNS):
+        started = time.perf_counter()
+        TorchTrainer().fit(job, silent)
+        fitted = time.perf_counter()
+        _plain_network(job)
+        ours = max(ours, rows / (fitted - started))
+        plain = max(plain, rows / (time.perf_counter() - fitted))
+    return round(ours), round(plain)
+
+
+def _plain_network(job: TrainingJob) -> None:
+    import torch
+    from torch import nn
+
+    from tondo.training.trainers.settings import settings_of
+
+    settings = settings_of(job.name, "torch", {})
+    torch.set_num_threads(job.threads)
+    torch.manual_seed(job.seed)
+    (matrix, label), (validation, _) = read_split(job.train), read_split(job.validate)
+    rows, labels = torch.from_numpy(matrix), torch.from_numpy(label.astype(np.float32))
+    widths = (matrix.shape[1], *settings["hidden"])
+    layers = [
+        layer for width, wider in pairwise(widths) for layer in (nn.Linear(width, wider), nn.ReLU())
+    ]
+    network = nn.Sequential(*layers, nn.Linear(widths[-1], 1), nn.Flatten(0))
+    optimizer = torch.optim.AdamW(network.parameters(), lr=settings["learning_rate"])
+    loss_of = nn.BCEWithLogitsLoss()
+    for _ in range(job.rounds):
+        for batch in torch.randperm(len(rows)).split(settings["batch_size"]):
+            optimizer.zero_grad()
+            loss_of(network(rows[batch]), labels[batch]).backward()
+            optimizer.step()
+        with torch.inference_mode():
+            network(torch.from_numpy(validation))
+
+
+def compare_search(job: TrainingJob, folder: Path) -> Json:
+    """The seconds of a search for the best settings, and of Optuna in a plain loop.
+
+    All trials have as many rounds. Ours includes the journal and the repetitions that measure the
+    noise.
+    """
+    import optuna  # noqa: F401 - both need it, and the first would have to load it
+
+    job = replace(job, rounds=_ROUNDS)
+    ports = Ports(LocalTrainer(), SystemClock(), silent)
+    started = time.perf_counter()
+    search(Plan(read_space(_RANGES)[0], job.metric, _TRIALS), job, folder, ports)
+    searched = time.perf_counter()
+    _plain_search(job)
+    plain = time.perf_counter() - searched
+    return {
+        "search_s": round(searched - started, 3),
+        "plain_search_s": round(plain, 3),
+        "trials": _TRIALS,
+    }
+
+
+class _Slow(LocalTrainer):
+    """Adds ten seconds to every training, in which it needs no processor."""
+
+    def fit(self, job: TrainingJob, report: Report) -> FittedModel:
+        time.sleep(_SLOW_S)
+        return super().fit(job, report)
+
+
+def compare_slow_search(job: TrainingJob, folder: Path) -> Json:
+    """The seconds of a search on the cluster, and of a plain loop.
+
+    The trials sleep for ten seconds, so that the loop's time is known without running it.
+    """
+    job = replace(job, rounds=_ROUNDS)
+    workers = Workers(PlacementGroupFactory([{"CPU": 1}]))
+    ports = Ports(_Slow(), SystemClock(), silent, lambda seconds: workers)
+    started = time.perf_counter()
+    search(Plan(read_space(_RANGES)[0], job.metric, _SLOW_TRIALS), job, folder, ports)
+    return {
+        "slow_search_s": round(time.perf_counter() - started, 3),
+        "plain_slow_search_s": _SLOW_TRIALS * _SLOW_S,
+    }
+
+
+def _plain_search(job: TrainingJob) -> None:
+    import optuna
+
+    optuna.logging.set_verbosity(optuna.logging.WARNING)
+    matrices = read_matrices(job.train, job.validate, job.threads)
+    fixed = {**job.parameters, "nthread": job.threads, "eval_metric": job.metric}
+
+    def objective(trial: Any) -> float:
+        settings = {
+            "max_depth": trial.suggest_int("max_depth", 2, 8),
+            "learning_rate": trial.suggest_float("learning_rate", 0.01, 0.3, log=True),
+            "subsample": trial.suggest_float("subsample", 0.5, 1.0),
+        }
+        booster = fit(matrices, fixed | settings, job.rounds)
+        return float(booster.best_score)
+
+    sampler = optuna.samplers.TPESampler(seed=job.seed)
+    optuna.create_study(direction="maximize", sampler=sampler).optimize(objective, _TRIALS)

@@ -1,0 +1,96 @@
+"""Brings a view with 1,000 features online, beside the join of the same features.
+
+The view has five aggregations of 50 columns over four windows. The events span the longest window,
+with five for each entity, and the join has a row for each event. Both run in their own process.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from tondo.app.installation.compose import Platform
+from tondo.examples.bench.report import (
+    Json,
+    Measured,
+    checked_size,
+    in_new_process,
+    measured,
+    report,
+)
+from tondo.features import Entity, FeatureView, Library, Source, aggregations, col, days, resolve
+from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.offline.ingest import ingest
+from tondo.features.offline.join import join_local
+from tondo.features.online.lmdb import LmdbStore
+from tondo.features.online.materialize import materialize
+
+EVENTS = 17_000
+SEED = 0
+_PER_ENTITY = 5
+_COLUMNS = [f"x{number}" for number in range(50)]
+_DAYS = (1, 7, 30, 90)
+_END = days(_DAYS[-1])
+_KINDS = ("sum", "mean", "min", "max", "stddev")
+
+SOURCE = Source("events", table="lake.events", event_time="t",
+                schema={"k": int, "t": "time", **dict.fromkeys(_COLUMNS, float)})  # fmt: skip
+VIEW = FeatureView(
+    "wide",
+    entity=Entity("k", key="k", type=int),
+    source=SOURCE,
+    features={
+        f"{name}_{kind}_{length}d": getattr(aggregations, kind)(col(name)).over(days(length))
+        for name in _COLUMNS
+        for kind in _KINDS
+        for length in _DAYS
+    },
+)
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Runs both; ``size`` is the number of events. Raises BadInput below 100."""
+    events = checked_size(size, EVENTS, 100)
+    with tempfile.TemporaryDirectory(prefix="tondo-bench-") as name:
+        folder = Path(name)
+        _write_input(folder, events)
+        joined, online = in_new_process(_join, folder), in_new_process(_materialize, folder)
+    return report(
+        "wide",
+        seed=SEED,
+        baseline="the join of the same features, for a row at each event",
+        values={
+            "events": events,
+            "features": len(VIEW.features),
+            "join_seconds": round(joined.seconds, 3),
+            "online_seconds": round(online.seconds, 3),
+            "online_peak_memory_bytes": online.peak_memory_bytes,
+        },
+        ratios={"online_time_vs_join": online.seconds / joined.seconds},
+        packages=("numpy", "pyarrow", "lmdb"),
+    )
+
+
+def _write_input(folder: Path, events: int) -> None:
+    random = np.random.default_rng(SEED)
+    times = pa.array(random.integers(0, _END, events), pa.timestamp("us", tz="UTC"))
+    spine = {"k": random.integers(0, events // _PER_ENTITY, events), "t": times}
+    values = {name: random.normal(size=events) for name in _COLUMNS}
+    pq.write_table(pa.table(spine), folder / "spine.parquet")
+    pq.write_table(pa.table(spine | values), folder / "events.parquet")
+    ingest(IcebergLake(folder / "lake"), SOURCE, [folder / "events.parquet"])
+
+
+def _join(folder: Path) -> Measured:
+    plan, lake = resolve(Library.from_definitions([VIEW]), "wide:*"), IcebergLake(folder / "lake")
+    spine, out = folder / "spine.parquet", folder / "joined.parquet"
+    return measured(lambda: join_local(plan, lake, spine, out, time_column="t"))[1]
+
+
+def _materialize(folder: Path) -> Measured:
+    lake, store = IcebergLake(folder / "lake"), LmdbStore(folder / "online")
+    return measured(lambda: materialize(VIEW, lake, store, _END, now=_END))[1]

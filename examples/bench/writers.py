@@ -1,0 +1,106 @@
+"""Measures the processes of which a platform has only one: they limit it as a whole.
+
+``events`` checks and appends what clients send over HTTP. ``predictions`` converts the log of all
+replicas to columns and commits it to the lake. Both run in this process, on temporary data.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import orjson
+
+from tondo.app.catalog.changes import Put
+from tondo.app.catalog.resources import of_definition
+from tondo.app.data.service.prediction_table import LakePredictions
+from tondo.app.installation.compose import Platform
+from tondo.app.streams.service.event_intake import EventIntake
+from tondo.app.times import written
+from tondo.examples.bench.models import SHARE, ManyModels
+from tondo.examples.bench.report import Json, checked_size, measured, report
+from tondo.examples.bench.synthetic_features import flights_plan, request_rows
+from tondo.examples.bench.synthetic_payments import SEED, SOURCE, Payments
+from tondo.features.clock import SystemClock
+from tondo.features.offline.iceberg import IcebergLake
+from tondo.serving.prediction_logs.buffer import BufferedLog
+from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
+
+COUNT, TOGETHER = 50_000, 100
+
+
+@dataclass(frozen=True, slots=True)
+class Written:
+    """The CPU microseconds for one of many, and the bytes that it takes where it is kept."""
+
+    cpu_us: float
+    bytes: float
+
+
+def run(platform: Platform, size: int | None = None) -> Json:
+    """Writes ``size`` events and as many predictions. Raises BadInput below 1,000."""
+    count = checked_size(size, COUNT, 1_000)
+    with TemporaryDirectory(prefix="tondo-bench-") as folder:
+        events = _events(_installed(platform, Path(folder) / "home"), count)
+        alone = _events(_installed(platform, Path(folder) / "alone"), count // TOGETHER, 1)
+        predictions = _predictions(Path(folder), count)
+    return report(
+        "writers",
+        seed=SEED,
+        baseline="events sent one by one",
+        values={
+            "events": count,
+            "event_cpu_us": round(events.cpu_us, 2),
+            "event_alone_cpu_us": round(alone.cpu_us, 1),
+            "event_bytes": round(events.bytes),
+            "predictions": count,
+            "prediction_cpu_us": round(predictions.cpu_us, 2),
+            "prediction_bytes": round(predictions.bytes),
+        },
+        ratios={"event_cpu_vs_alone": events.cpu_us / alone.cpu_us},
+        packages=("pyarrow", "pyiceberg"),
+    )
+
+
+def _installed(platform: Platform, home: Path) -> Platform:
+    """A temporary installation with one streamed source and an embedded log."""
+    stream = platform.settings.stream.model_copy(update={"log": "embedded"})
+    settings = platform.settings.model_copy(update={"home": home, "stream": stream})
+    installation = Platform(settings)
+    with installation.catalog_writer("tondo bench") as catalog:
+        catalog.write([Put(of_definition(SOURCE), 0)])
+    return installation
+
+
+def _events(platform: Platform, count: int, together: int = TOGETHER) -> Written:
+    payments = Payments(SystemClock(), TOGETHER).rows(count)
+    rows = [row | {"at": written(row["at"])} for row in payments]
+    bodies = [orjson.dumps(rows[at : at + together]) for at in range(0, count, together)]
+    intake = EventIntake(platform)
+    intake.push(SOURCE.name, bodies[0], lines=False)
+    cost = measured(lambda: [intake.push(SOURCE.name, body, lines=False) for body in bodies])[1]
+    size = sum(file.stat().st_size for file in platform.home.log.rglob("*") if file.is_file())
+    return Written(1e6 * cost.cpu_s / count, size / (count + together))
+
+
+def _predictions(folder: Path, count: int) -> Written:
+    spool, log = folder / "spool", BufferedLog(SpoolSink(folder / "spool"))
+    many = ManyModels(folder, SHARE, log)  # with memory for one of them
+    many.start()
+    rows = request_rows(flights_plan(), count)
+
+    async def predict() -> None:
+        for row in rows:
+            await many.predict("model-0", orjson.dumps({"entities": row}))
+
+    asyncio.run(predict())
+    many.slots.close()
+    log.close()
+    lake = folder / "lake"
+    lake.mkdir()
+    table = LakePredictions(IcebergLake(lake, SystemClock()))
+    cost = measured(SpoolCommitter(spool, table).commit)[1]
+    size = sum(file.stat().st_size for file in lake.rglob("*.parquet"))
+    return Written(1e6 * cost.cpu_s / count, size / count)

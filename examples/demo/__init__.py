@@ -1,0 +1,13 @@
+"""The demo: runs the whole platform on the flights of 2013 and writes a report."""
+
+from typing import TYPE_CHECKING
+
+from tondo.features.lazy import names_of
+
+if TYPE_CHECKING:
+    from tondo.examples.demo.report import Report, Step
+    from tondo.examples.demo.steps import run_demo
+else:  # every command imports this package, and the steps take seconds to load
+    __getattr__, __dir__ = names_of(__name__, {"report": "Report Step", "steps": "run_demo"})
+
+__all__ = ["Report", "Step", "run_demo"]

@@ -1,0 +1,83 @@
+"""Repeats requests, so that each cache between the replicas and the store answers some of them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+import httpx
+
+from tondo.app.installation.http import open_client
+from tondo.app.times import written
+from tondo.examples.demo.replay import first_requests
+from tondo.examples.demo.report import Result
+from tondo.examples.demo.stage import FAMILY, Period, Stage
+from tondo.examples.demo.traffic import Body
+from tondo.features.durations import MINUTE
+
+_REQUESTS = 50
+_FAILED = "failed"
+
+
+@dataclass(frozen=True, slots=True)
+class CachesUsed(Result):
+    """How many features each tier had, by round; ``idle`` are the caches that had none."""
+
+    tiers: Mapping[str, Mapping[str, int]]
+    idle: Sequence[str]
+
+    @property
+    def held(self) -> bool:
+        """Whether every cache had something, and every request was answered."""
+        return not self.idle and not any(_FAILED in tiers for tiers in self.tiers.values())
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The tiers of each round."""
+        rounds = (
+            f"{when}: {', '.join(f'{tier} {count:,}' for tier, count in tiers.items())}"
+            for when, tiers in self.tiers.items()
+        )
+        return (*rounds, *(f"{cache} never answered" for cache in self.idle))
+
+
+def shares_caches(stage: Stage) -> bool:
+    """Whether the replicas have a cache in common."""
+    online = stage.platform.settings.online
+    return bool(online.cache_redis_url or online.cache_actors)
+
+
+def use_caches(stage: Stage, period: Period) -> CachesUsed:
+    """Repeats requests after the replayed period, in the last round with an empty Redis."""
+    online, redis = stage.platform.settings.online, stage.platform.shared_cache()
+    bodies, end = first_requests(stage, period, _REQUESTS, period.end), period.end
+    with open_client(stage.platform) as client:
+        tiers = {
+            "first": _asked(client, bodies, end),
+            "again": _asked(client, bodies, end),
+            "two minutes later": _asked(client, bodies, end + 2 * MINUTE),
+        }
+        if redis is not None:
+            redis.clear()
+            tiers["after four, with an empty Redis"] = _asked(client, bodies, end + 4 * MINUTE)
+    caches = {"L1": online.cache_s, "L2": redis, "cache actor": online.cache_actors}
+    used = {tier for counts in tiers.values() for tier in counts}
+    return CachesUsed(tiers, [name for name, there in caches.items() if there and name not in used])
+
+
+def _asked(client: httpx.Client, bodies: Sequence[Body], at: int) -> dict[str, int]:
+    """The tiers that had the features, if the requests are sent as of a time (UTC µs)."""
+    tiers = Counter[str]()
+    for body in bodies:
+        answer = client.post(
+            f"/v1/models/{FAMILY}/predict",
+            params={"explain": "1"},
+            json={**body, "at": written(at)},
+        )
+        if answer.status_code != 200:
+            tiers[_FAILED] += 1
+            continue
+        (features,) = answer.json()["provenance"]
+        tiers.update(feature["tier"] for feature in features.values() if feature["tier"])
+    return dict(tiers)

@@ -1,0 +1,95 @@
+"""Applies the example's definitions and ingests its flights."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from tondo.app.control.client import control
+from tondo.app.control.service import apply_arguments
+from tondo.app.data.service.large_work import ingest_files
+from tondo.app.installation.current_user import whoami
+from tondo.app.projects.service.loading.paths import load_path
+from tondo.examples.demo.report import Result
+from tondo.examples.demo.stage import PROJECT, SOURCES, Stage
+from tondo.examples.flights.prepare import write_sources
+from tondo.features.durations import SECOND
+from tondo.features.offline.ingest import IngestReport
+
+
+@dataclass(frozen=True, slots=True)
+class Defined(Result):
+    """The number of resources in the project, and of those that were new or changed."""
+
+    resources: int
+    changed: int
+
+    @property
+    def held(self) -> bool:
+        """Whether the project has resources."""
+        return self.resources > 0
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The counts."""
+        changes = f"{self.changed} new or changed" if self.changed else "all applied already"
+        return (f"{self.resources} definitions and resources of examples/flights: {changes}",)
+
+
+@dataclass(frozen=True, slots=True)
+class Ingested(Result):
+    """Rows by lake table: the total, and those that this run added."""
+
+    rows: Mapping[str, int]
+    added: Mapping[str, int]
+    rejected: int
+
+    @property
+    def held(self) -> bool:
+        """Whether every table has rows and no row was rejected."""
+        return all(self.rows.values()) and not self.rejected
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The rows of every table."""
+        tables = ", ".join(f"{name} {count:,}" for name, count in self.rows.items())
+        new = sum(self.added.values())
+        added = f"{new:,} rows added" if new else "the files were ingested before"
+        rejected = [f"{self.rejected:,} rows were rejected"] if self.rejected else []
+        return (added, tables, *rejected)
+
+
+def define(stage: Stage) -> Defined:
+    """Applies the project, as ``tondo apply examples/flights`` does."""
+    project = load_path(PROJECT)
+    arguments = apply_arguments(project.resources, [project.project])
+    with control(stage.platform, "tondo demo") as commands:
+        changes = commands.ask("apply", {**arguments, "actor": whoami()})["changes"]
+    changed = [change for change in changes if change["action"] != "unchanged"]
+    return Defined(len(project.resources), len(changed))
+
+
+def fill_lake(stage: Stage) -> Ingested:
+    """Writes the example's files and ingests them, one snapshot per table."""
+    stage.advance("prepare the flights of 2013", 0, 0)
+    files = write_sources(stage.sources)
+    lake, library = stage.platform.lake(), stage.platform.library()
+    reports = {name: _ingest(stage, name, files[name]) for name in SOURCES}
+    return Ingested(
+        rows={name: lake.describe(library.source(name).table).rows for name in SOURCES},
+        added={name: report.rows for name, report in reports.items()},
+        rejected=sum(report.refused + report.malformed for report in reports.values()),
+    )
+
+
+def _ingest(stage: Stage, name: str, file: Path) -> IngestReport:
+    platform = stage.platform
+    return ingest_files(
+        platform,
+        platform.library().source(name),
+        [file],
+        clock=platform.clock,
+        progress=stage.advance,
+        future_tolerance=platform.settings.lake.future_tolerance_s * SECOND,
+    )

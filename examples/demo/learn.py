@@ -1,0 +1,130 @@
+"""Trains and registers the model, and compares it with its baselines and with plain XGBoost."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from tondo.app.projects.service.loading.paths import find_model, load_model
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.training import submit
+from tondo.examples.demo.plain import fit, read_matrices
+from tondo.examples.demo.report import Result
+from tondo.examples.demo.stage import FAMILY, PROJECT, SERVICE, Stage
+
+BASELINES = {
+    SERVICE: ("arrival_delay_request_only", "departure delay unknown"),
+    "arrival_delay_with_dep_delay": (
+        "arrival_delay_request_with_dep_delay",
+        "departure delay known",
+    ),
+}
+"""Services with history, each with its baseline, which only has the request's fields."""
+_GOAL_S = 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class Trained(Result):
+    """A registered version; ``auc`` is by service, on the same test months."""
+
+    version: int
+    digest: str
+    run: str
+    auc: Mapping[str, float]
+    why: str
+    promoted: bool
+    report: str
+    plot: str
+    training_seconds: float
+
+    @property
+    def held(self) -> bool:
+        """Whether the features beat both baselines."""
+        return all(self.auc[name] > self.auc[poor] for name, (poor, _) in BASELINES.items())
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """Both pairs of AUC, and the state of the version."""
+        state = "champion" if self.promoted else "registered"
+        return (
+            *(
+                f"AUC {self.auc[name]:.4f} with features, {self.auc[poor]:.4f} from the request "
+                f"alone ({condition})"
+                for name, (poor, condition) in BASELINES.items()
+            ),
+            f"{FAMILY}:{self.version} ({self.digest[:12]}) is {state}: {self.why}",
+            f"report: {self.report}",
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Compared(Result):
+    """The seconds of Ray Train and of plain XGBoost on the same files, and the validation AUC.
+
+    Missing the goal is not a failure.
+    """
+
+    ray_seconds: float
+    plain_seconds: float
+    rounds: int
+    auc: float
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """Both durations and their difference."""
+        more = self.ray_seconds - self.plain_seconds
+        goal = "within" if more <= _GOAL_S else "beyond"
+        return (
+            f"XGBoost on Ray Train {self.ray_seconds:.1f} s, plain {self.plain_seconds:.1f} s: "
+            f"{more:+.1f} s, {goal} the goal of {_GOAL_S:.0f} s",
+        )
+
+
+def learn(stage: Stage) -> Trained:
+    """Trains as a Ray job; the first version that passes its gates becomes champion.
+
+    An earlier demo may have prepared the same data, but the comparison needs them in this run.
+    """
+    promote = stage.champion() is None
+    request = RunRequest(
+        FAMILY, {}, project=PROJECT, promote=promote, why="tondo demo", first="prepare"
+    )
+    return trained(submit(stage.platform, request, stage.advance))
+
+
+def trained(job: Mapping[str, Any]) -> Trained:
+    """The result of a training job."""
+    baselines = {name: float(value or 0.0) for name, value in job["baselines"].items()}
+    return Trained(
+        version=job["version"],
+        digest=job["digest"],
+        run=job["run"],
+        auc={SERVICE: float(job["value"]), **baselines},
+        why=job["why"],
+        promoted=job["promoted"],
+        report=job["report"],
+        plot=job["plot"],
+        training_seconds=float(job["trainingSeconds"]),
+    )
+
+
+def compare(stage: Stage, version: Trained) -> Compared:
+    """Trains on the same files with plain XGBoost, including the time to read them."""
+    stage.advance("plain XGBoost on the same files", 0, 0)
+    model = load_model(find_model(FAMILY, [PROJECT]))
+    data = stage.platform.home.training / version.run / "data"
+    fixed = {"nthread": model.resources.cpus, "seed": model.seed, "eval_metric": "auc"}
+    started = time.perf_counter()
+    matrices = read_matrices(
+        data / "train.parquet", data / "validate.parquet", model.resources.cpus
+    )
+    parameters = {"objective": model.objective, **model.parameters, **fixed}
+    booster = fit(matrices, parameters, model.rounds, model.early_stopping)
+    return Compared(
+        ray_seconds=version.training_seconds,
+        plain_seconds=time.perf_counter() - started,
+        rounds=booster.best_iteration + 1,
+        auc=float(booster.best_score),
+    )

@@ -1,0 +1,207 @@
+"""Replays the first days of November: streams events, and requests a prediction per departure.
+
+A request is sent only when the streams have processed every event that was known before it.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from datetime import timedelta
+
+from tondo.app.errors import BadInput, Unavailable
+from tondo.app.installation.actor_names import stream_actor
+from tondo.app.installation.cluster import NAMESPACE, connect
+from tondo.app.installation.compose import Platform
+from tondo.app.times import written
+from tondo.examples.demo.report import Result
+from tondo.examples.demo.stage import (
+    FAMILY,
+    NEW_YEAR,
+    NOVEMBER,
+    STREAMS,
+    Advance,
+    Period,
+    Stage,
+    clock_text,
+    in_new_york,
+    micros,
+)
+from tondo.examples.demo.traffic import Answer, Body, Predict, Tally, open_model, tally
+from tondo.examples.flights.replay import Event, Turn, turns
+from tondo.features.durations import HOUR
+from tondo.features.stream.log import EventLog
+
+Logs = Mapping[str, EventLog]
+CatchUp = Callable[[Mapping[str, int], int], None]
+"""Waits until the stream workers have processed these offsets, and all events before a time."""
+
+_PATIENCE_S = 120.0
+
+
+class ReplayClock:
+    """Implements Clock: the replayed time, UTC µs, which never goes back."""
+
+    def __init__(self, now: int) -> None:
+        self._now = now
+
+    def now(self) -> int:
+        """The current replayed time."""
+        return self._now
+
+    def reach(self, moment: int) -> None:
+        """Advances to a time."""
+        self._now = max(self._now, moment)
+
+
+@dataclass(frozen=True, slots=True)
+class Replayed(Result):
+    """The period, its events by stream, and the counted answers."""
+
+    period: Period
+    events: Mapping[str, int]
+    answers: Tally
+
+    @property
+    def held(self) -> bool:
+        """Whether every request was answered."""
+        return self.answers.requests > 0 and not self.answers.failures
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """Counts, latency and degradation."""
+        answers, period = self.answers, self.period
+        events = ", ".join(f"{count:,} {stream}" for stream, count in self.events.items())
+        share = answers.undegraded / max(1, answers.requests - answers.failures)
+        return (
+            f"{clock_text(period.start)} to {clock_text(period.end)}: {events}",
+            f"{answers.requests:,} predictions at departure, {answers.failures} failed, "
+            f"p50 {answers.p50_ms:.1f} ms, p95 {answers.p95_ms:.1f} ms over HTTP",
+            f"{share:.1%} of the answers were not degraded",
+            *answers.problems,
+        )
+
+
+def period_after(logs: Logs, days: int) -> Period:
+    """The next days after the events in the logs, since a stream cannot go back.
+
+    Raises BadInput at the end of the year.
+    """
+    start = NOVEMBER
+    for log in logs.values():
+        end = log.end(0)
+        for event in log.read(0, end - 1, 1) if end else ():
+            start = max(start, event.appended_at + 1)
+    if start >= NEW_YEAR:
+        raise BadInput(
+            "the whole year has been replayed in this home", "Set TONDO_HOME to another folder."
+        )
+    end = micros(in_new_york(start) + timedelta(days=days))
+    return Period(start, min(end, NEW_YEAR))
+
+
+@contextmanager
+def _open_logs(platform: Platform, clock: ReplayClock) -> Iterator[dict[str, EventLog]]:
+    """The logs of the example's streams, on the replayed time."""
+    library, then = platform.library(), replace(platform, clock=clock)
+    sources = [library.source(name) for name in STREAMS]
+    logs = {s.stream or s.name: then.event_log(s.stream or s.name, s.partitions) for s in sources}
+    try:
+        yield logs
+    finally:
+        for log in logs.values():
+            close = getattr(log, "close", None)
+            if close is not None:
+                close()
+
+
+def next_period(stage: Stage) -> Period:
+    """The period that this run replays."""
+    with _open_logs(stage.platform, ReplayClock(NOVEMBER)) as logs:
+        return period_after(logs, stage.days)
+
+
+def first_requests(stage: Stage, period: Period, count: int, moment: int) -> list[Body]:
+    """The first requests of a period, all moved to one time (UTC µs)."""
+    requests = (turn.request for turn in _turns(stage, period))
+    bodies = (request.body() for request in requests if request is not None)
+    moved: list[Body] = [
+        {**body, "at": written(moment)} for body in itertools.islice(bodies, count)
+    ]
+    if not moved:
+        raise BadInput("no flight departs in this period", "Replay more days with --days.")
+    return moved
+
+
+def replay(stage: Stage, period: Period) -> Replayed:
+    """Replays the period on the running platform."""
+    clock = ReplayClock(period.start)
+    with _open_logs(stage.platform, clock) as logs, open_model(stage.platform, FAMILY) as predict:
+        catch_up = _workers(stage, logs)
+        return play(_turns(stage, period), logs, clock, period, catch_up, predict, stage.advance)
+
+
+def _turns(stage: Stage, period: Period) -> Iterator[Turn]:
+    return turns(stage.sources, in_new_york(period.start), in_new_york(period.end))
+
+
+def play(
+    story: Iterable[Turn],
+    logs: Logs,
+    clock: ReplayClock,
+    period: Period,
+    catch_up: CatchUp,
+    predict: Predict,
+    advance: Advance,
+) -> Replayed:
+    """Replays each turn: appends its events, waits for the workers, then sends its request."""
+    before = {name: log.end(0) for name, log in logs.items()}
+    answers: list[Answer] = []
+    for turn in story:
+        append(turn.events, logs, clock)
+        moment = turn.request.at if turn.request else period.end
+        clock.reach(moment)
+        catch_up({name: log.end(0) for name, log in logs.items()}, moment)
+        if turn.request is not None:
+            answers.append(predict(turn.request.body()))
+            done, hours = ((end - period.start) // HOUR for end in (moment, period.end))
+            advance(f"replay: {clock_text(moment)}", done, hours)
+    events = {name: log.end(0) - before[name] for name, log in logs.items()}
+    return Replayed(period, events, tally(answers))
+
+
+def append(events: Sequence[Event], logs: Logs, clock: ReplayClock) -> None:
+    """Appends events in the order in which they became known, each at that time."""
+    for (moment, stream), group in itertools.groupby(events, lambda e: (e.at, e.stream)):
+        clock.reach(moment)
+        logs[stream].append(0, [event.row for event in group])
+
+
+def _workers(stage: Stage, logs: Logs) -> CatchUp:
+    """Returns a function that waits for the workers of the logs' streams.
+
+    Each has one partition. Raises Unavailable if a worker does not run, or takes too long.
+    """
+    ray = connect(stage.cluster())
+    from ray.exceptions import GetTimeoutError
+
+    actors = {}
+    for stream in logs:
+        name = stream_actor(stream, 0)
+        try:
+            actors[stream] = ray.get_actor(name, namespace=NAMESPACE)
+        except ValueError:
+            raise Unavailable(f"{name} is not running", "Run tondo status.") from None
+
+    def catch_up(offsets: Mapping[str, int], through: int) -> None:
+        calls = [actors[s].catch_up.remote(offset, through) for s, offset in offsets.items()]
+        try:
+            ray.get(calls, timeout=_PATIENCE_S)
+        except GetTimeoutError:
+            raise Unavailable(
+                f"the stream workers did not answer in {_PATIENCE_S:g} s", "Run tondo status."
+            ) from None
+
+    return catch_up

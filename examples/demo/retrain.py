@@ -1,0 +1,168 @@
+"""Checks December for drift, and retrains the model if a rule decides so."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from tondo.app.catalog.resources import make
+from tondo.app.control.client import control
+from tondo.app.control.service import apply_arguments
+from tondo.app.monitoring.policy.retraining import Retrain
+from tondo.app.monitoring.service.drift import because, check_drift, decide_by
+from tondo.app.runs.service.request import RunRequest
+from tondo.app.runs.service.training import submit
+from tondo.app.times import read_moment, written
+from tondo.examples.demo.learn import Trained, trained
+from tondo.examples.demo.online import wait_until_served
+from tondo.examples.demo.replay import first_requests
+from tondo.examples.demo.report import Result
+from tondo.examples.demo.stage import (
+    DECEMBER,
+    DEPLOYMENT,
+    FAMILY,
+    MONITOR,
+    NEW_YEAR,
+    NOVEMBER,
+    PROJECT,
+    Period,
+    Stage,
+    clock_text,
+)
+from tondo.examples.demo.traffic import Background, Tally, open_model
+
+SETTINGS = {
+    "train_until": written(NOVEMBER),
+    "validate_until": written(DECEMBER),
+    "baselines": "none",
+}
+"""Trains on data up to October, validates on November and tests on December. The baselines without
+history were measured in the first training."""
+ROLLOUT = {
+    "shadow": "5s",
+    "steps": [25, 100],
+    "every": "5s",
+    "min_requests": 10,
+    "abort_if": {"scores": 3, "late": 1},
+}
+"""The new version first scores the requests, then answers a quarter of them, then all.
+
+It learned from other months, so its scores may differ. A small machine may answer late meanwhile.
+"""
+_SHOWN, _REQUESTS = 5, 100
+
+
+@dataclass(frozen=True, slots=True)
+class Drifted(Result):
+    """The result of the monitor, and the decision of each rule with its reason."""
+
+    drift: Mapping[str, Any]
+    decisions: Mapping[str, Mapping[str, str]]
+
+    @property
+    def held(self) -> bool:
+        """Whether columns were compared; drift itself is not a failure."""
+        return int(self.drift["compared"]) > 0
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The number of drifted columns, those that drifted most, and the decisions."""
+        drift = self.drift
+        window = " to ".join(clock_text(read_moment(drift[end])) for end in ("from", "until"))
+        most = [f"{column['column']} {column['psi']:.2f}" for column in drift["columns"][:_SHOWN]]
+        return (
+            f"{window}: {drift['rows']:,} flights compared with the training data of version "
+            f"{drift['version']}; {len(drift['drifted'])} of {drift['compared']} columns drifted",
+            f"highest drift (PSI): {', '.join(most)}",
+            *(f"rule {name}: {of['kind']}: {of['why']}" for name, of in self.decisions.items()),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Retrained(Result):
+    """A retraining under load: the new version, if any, and the answers in the meantime.
+
+    ``phases`` are those in which the new version took over.
+    """
+
+    why: str
+    trained: Trained | None
+    champion: int
+    answers: Tally
+    phases: tuple[str, ...] = ()
+
+    @property
+    def held(self) -> bool:
+        """Whether no request failed, and the new champion answers."""
+        new = self.trained
+        is_served = new is None or not new.promoted or self.champion == new.version
+        return is_served and self.answers.requests > 0 and not self.answers.failures
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The result of the retraining, and the answers."""
+        new, answers = self.trained, self.answers
+        outcome = f"no retraining: {self.why}"
+        if new is not None:
+            state = "is the new champion" if new.promoted else "was not promoted"
+            outcome = f"{FAMILY}:{new.version} {state}: {new.why}"
+        versions = ", ".join(f"version {v}: {count:,}" for v, count in answers.versions.items())
+        return (
+            outcome,
+            f"{answers.requests:,} predictions in the meantime, {answers.failures} failed "
+            f"({versions})",
+            *([f"it took over in stages: {', '.join(self.phases)}"] if self.phases else []),
+            *answers.problems,
+        )
+
+
+def find_drift(stage: Stage) -> Drifted:
+    """Compares December with the champion's training data, and evaluates the rules."""
+    drift = check_drift(stage.platform, MONITOR, (DECEMBER, NEW_YEAR), stage.advance)
+    decisions = decide_by(stage.platform, drift)
+    return Drifted(
+        drift.data(),
+        {name: {"kind": type(d).__name__, "why": d.why} for name, d in decisions.items()},
+    )
+
+
+def retrain(stage: Stage, drifted: Drifted, period: Period) -> Retrained:
+    """Retrains if a rule decided so, while requests continue in the background."""
+    requests = first_requests(stage, period, _REQUESTS, period.end)
+    events_before = _set_rollout(stage)
+    why = {name: decision["why"] for name, decision in drifted.decisions.items()}
+    rules = [name for name, of in drifted.decisions.items() if of["kind"] == Retrain.__name__]
+    new = None
+    with open_model(stage.platform, FAMILY) as predict:
+        traffic = Background(predict, requests).start()
+        try:
+            if rules:
+                reason = because(rules[0], Retrain(why[rules[0]]))
+                request = RunRequest(FAMILY, SETTINGS, project=PROJECT, promote=True, why=reason)
+                new = trained(submit(stage.platform, request, stage.advance))
+            champion = wait_until_served(stage)
+            traffic.wait_for(champion)
+        finally:
+            answers = traffic.stop()
+    with stage.platform.catalog() as catalog:
+        events = catalog.events("Deployment", DEPLOYMENT)[events_before:]
+    return Retrained(
+        why=why[rules[0]] if rules else "; ".join(why.values()) or "no rule uses this monitor",
+        trained=new,
+        champion=champion,
+        answers=answers,
+        phases=tuple(event.data["to"] for event in events if event.action == "phase"),
+    )
+
+
+def _set_rollout(stage: Stage) -> int:
+    """Gives the deployment a rollout; returns the number of its events so far."""
+    with stage.platform.catalog() as catalog:
+        deployment = catalog.get("Deployment", DEPLOYMENT).resource
+        events = len(catalog.events("Deployment", DEPLOYMENT))
+    staged = make("Deployment", DEPLOYMENT, {**deployment.spec, "rollout": ROLLOUT})
+    changed = replace(deployment, spec=staged.spec)
+    with control(stage.platform, "tondo demo") as commands:
+        commands.ask("apply", {**apply_arguments([changed], []), "actor": "tondo demo"})
+    return events

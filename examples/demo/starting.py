@@ -1,0 +1,115 @@
+"""Starts, restarts and stops the platform."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+
+from tondo.app.cluster.service.down import down
+from tondo.app.cluster.service.processes import processes_of
+from tondo.app.cluster.service.starting import up
+from tondo.examples.demo.memory import bytes_of
+from tondo.examples.demo.online import first_answer
+from tondo.examples.demo.report import Result, gigabytes
+from tondo.examples.demo.stage import Period, Stage
+
+_GOAL_S = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Started(Result):
+    """The running platform; ``began`` is on the monotonic clock, s."""
+
+    was_running: bool
+    seconds: float
+    began: float
+    idle_bytes: int
+    processes: int
+    dashboard: str
+    http: str
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The start time, the memory while idle, and the addresses."""
+        state = "already running" if self.was_running else f"started in {self.seconds:.1f} s"
+        return (
+            f"Ray, Serve behind HAProxy and the control plane: {state}",
+            f"idle: {self.processes} processes, {gigabytes(self.idle_bytes)}",
+            f"predictions at {self.http}, dashboard at {self.dashboard}",
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Restarted(Result):
+    """The seconds from ``up`` to the first prediction, and its version."""
+
+    down_s: float
+    answered_s: float
+    version: int
+    problem: str
+
+    @property
+    def held(self) -> bool:
+        """Whether the request was answered."""
+        return not self.problem
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The duration of the restart."""
+        if self.problem:
+            return (f"no answer after the restart: {self.problem}",)
+        goal = "within" if self.answered_s <= _GOAL_S else "beyond"
+        return (
+            f"version {self.version} answered {self.answered_s:.1f} s after the start of "
+            f"`tondo up`, {goal} the goal of {_GOAL_S:.0f} s",
+            f"`tondo down` took {self.down_s:.1f} s",
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Stopped(Result):
+    """The output of ``down``."""
+
+    message: str
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The output."""
+        return (self.message,)
+
+
+def start(stage: Stage) -> Started:
+    """Starts the platform as ``tondo up`` does, unless it is already up."""
+    was_running, began = stage.platform.cluster() is not None, time.monotonic()
+    up(stage.platform, None, stage.advance)
+    seconds, cluster = time.monotonic() - began, stage.cluster()
+    processes = processes_of(cluster)
+    return Started(
+        was_running=was_running,
+        seconds=seconds,
+        began=began,
+        idle_bytes=bytes_of(processes),
+        processes=len(processes),
+        dashboard=cluster.dashboard,
+        http=cluster.http,
+    )
+
+
+def restart(stage: Stage, period: Period) -> Restarted:
+    """Restarts the platform, which then serves the same model again from its state on disk."""
+    began = time.monotonic()
+    down(stage.platform, stage.advance)
+    stopped = time.monotonic()
+    up(stage.platform, None, stage.advance)
+    answer, _ = first_answer(stage, period)
+    return Restarted(
+        down_s=stopped - began,
+        answered_s=time.monotonic() - stopped,
+        version=answer.version,
+        problem=answer.problem,
+    )
+
+
+def stop(stage: Stage) -> Stopped:
+    """Stops the platform; all state stays in the home directory."""
+    return Stopped(down(stage.platform, stage.advance))

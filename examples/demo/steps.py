@@ -1,0 +1,109 @@
+"""The steps of the demo, in order."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict
+from typing import TypeVar
+
+from tondo.app.errors import BadInput
+from tondo.app.installation.compose import Platform
+from tondo.examples.demo.caches import shares_caches, use_caches
+from tondo.examples.demo.ingest import define, fill_lake
+from tondo.examples.demo.learn import compare, learn
+from tondo.examples.demo.memory import peak_memory
+from tondo.examples.demo.online import materialize, serve
+from tondo.examples.demo.replay import replay
+from tondo.examples.demo.report import Report, Result, Step, failed, write_report
+from tondo.examples.demo.retrain import find_drift, retrain
+from tondo.examples.demo.stage import Advance, Stage
+from tondo.examples.demo.starting import restart, start, stop
+from tondo.examples.demo.verification import verify
+
+R = TypeVar("R", bound=Result)
+Tell = Callable[[Step], None]
+
+
+class Ended(Exception):
+    """Raised when a step fails with an error, so that the steps after it cannot run."""
+
+
+class Script:
+    """Runs steps one after another and records their results."""
+
+    def __init__(self, tell: Tell) -> None:
+        self._tell = tell
+        self.steps: list[Step] = []
+
+    def run(self, name: str, work: Callable[[], R]) -> R:
+        """Runs a step and returns its result. Raises Ended if it fails with an error."""
+        started = time.monotonic()
+        try:
+            result = work()
+        except Exception as error:
+            self._note(failed(name, error, time.monotonic() - started))
+            raise Ended(name) from error
+        seconds, data = time.monotonic() - started, asdict(result)  # type: ignore[call-overload]
+        self._note(Step(name, result.held, result.lines, seconds, data))
+        return result
+
+    def _note(self, step: Step) -> None:
+        self.steps.append(step)
+        self._tell(step)
+
+
+def run_demo(
+    platform: Platform,
+    *,
+    days: int,
+    advance: Advance,
+    tell: Tell,
+    quick: bool = False,
+    retrains: bool = True,
+) -> Report:
+    """Runs all steps, stops the platform if it was down before, and writes the report.
+
+    ``tell`` receives each finished step. With ``quick``, the first prediction is the last step;
+    unless it ``retrains``, the check of the served features. Raises BadInput for less than one day.
+    """
+    if days < 1:
+        raise BadInput(f"cannot replay {days} days", "Replay at least one day.")
+    started, script = time.monotonic(), Script(tell)
+    stage = Stage(platform, days, advance)
+    was_up = platform.cluster() is not None
+    with peak_memory(platform.home.cluster) as peak:
+        try:
+            with suppress(Ended):
+                _run_steps(stage, script, quick, retrains)
+        finally:
+            if not was_up:
+                with suppress(Ended):
+                    script.run("platform stopped", lambda: stop(stage))
+    report = Report(tuple(script.steps), time.monotonic() - started, peak.bytes)
+    write_report(report, platform.home.reports)
+    return report
+
+
+def _run_steps(stage: Stage, script: Script, quick: bool, retrains: bool) -> None:
+    run = script.run
+    platform = run("platform started", lambda: start(stage))
+    run("definitions applied", lambda: define(stage))
+    run("flights ingested", lambda: fill_lake(stage))
+    model = run("model trained and registered", lambda: learn(stage))
+    run("compared with plain XGBoost", lambda: compare(stage, model))
+    period = run("features materialized", lambda: materialize(stage)).period
+    run("model deployed, first prediction", lambda: serve(stage, platform.began, period))
+    if quick:
+        return
+    run("flights replayed over HTTP", lambda: replay(stage, period))
+    if shares_caches(stage):
+        run("every cache used", lambda: use_caches(stage, period))
+    run("served features verified", lambda: verify(stage))
+    if not retrains:
+        return
+    drift = run("drift checked", lambda: find_drift(stage))
+    run("model retrained under load", lambda: retrain(stage, drift, period))
+    if not platform.was_running:
+        run("platform restarted", lambda: restart(stage, period))

@@ -1,0 +1,64 @@
+"""Checks for training-serving skew: recomputes served features offline and compares them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from tondo.app.data.service import online as online_jobs
+from tondo.app.monitoring.service import served_check
+from tondo.examples.demo.report import Result
+from tondo.examples.demo.stage import SERVICE, Stage
+
+
+@dataclass(frozen=True, slots=True)
+class Verified(Result):
+    """Rows and values that were compared at the positions they were served from, with differences.
+
+    ``differences_at_q`` counts values that events in flight would have changed: a matter of
+    freshness, not an error. ``gap`` has statistics of the time from position to request, µs.
+    """
+
+    rows: int
+    values: int
+    mismatches: int
+    differences_at_q: int
+    gap: Mapping[str, float]
+    landed: Mapping[str, int]
+
+    @property
+    def held(self) -> bool:
+        """Whether values were compared, and all were equal."""
+        return self.values > 0 and self.mismatches == 0
+
+    @property
+    def lines(self) -> tuple[str, ...]:
+        """The counts and the gap."""
+        gap = ", ".join(f"{name} {value / 1e3:,.1f} ms" for name, value in self.gap.items())
+        return (
+            f"{self.values:,} feature values of {self.rows:,} predictions recomputed offline: "
+            f"{self.mismatches} mismatches",
+            f"{self.differences_at_q:,} would differ with the events that were still in process",
+            *([f"time from the last processed event to the request: {gap}"] if gap else []),
+        )
+
+
+def verify(stage: Stage) -> Verified:
+    """Lands the streams and the prediction log in the lake, then runs ``tondo features check``."""
+    stage.advance("writing streams and predictions to the lake", 0, 0)
+    library = stage.platform.library()
+    landed = online_jobs.land(stage.platform, library)
+    return verified(served_check.check(stage.platform, library, SERVICE, stage.advance), landed)
+
+
+def verified(check: Mapping[str, Any], landed: Mapping[str, int]) -> Verified:
+    """The result of the check."""
+    return Verified(
+        rows=int(check["rows"]),
+        values=int(check["values"]),
+        mismatches=int(check["mismatches"]),
+        differences_at_q=int(check["differences_at_q"]),
+        gap={name: float(value) for name, value in check["gap"].items() if value is not None},
+        landed=landed,
+    )
