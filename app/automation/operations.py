@@ -10,9 +10,10 @@ from tondo.app.access.roles import Role
 from tondo.app.automation.service.backfill import plan_backfill
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import Advance, operation
+from tondo.app.operations.declaring import operation
 from tondo.app.operations.permissions import Data
 from tondo.app.times import read_span, written
+from tondo.features.progress import Advance
 
 
 class Backfill(BaseModel):

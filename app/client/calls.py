@@ -11,8 +11,8 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.results import Result
-from tondo.app.terminal.progress import Advance, no_progress
 from tondo.features.boundary import boundary
+from tondo.features.progress import Advance, no_progress
 
 if TYPE_CHECKING:
     from tondo.app.operations.declaring import Operation

@@ -19,8 +19,9 @@ from tondo.app.client.results import Result
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.projects.service import applying
-from tondo.app.terminal.progress import Advance, no_progress, progress
+from tondo.app.terminal.progress import progress
 from tondo.features.frozen import ByValue
+from tondo.features.progress import Advance, no_progress
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity

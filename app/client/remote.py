@@ -30,8 +30,9 @@ from tondo.app.operations.declaring import ROWS, Operation, Page
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.sending import packed
 from tondo.app.runs.service.request import job_of
-from tondo.app.terminal.progress import Advance, no_progress, progress
+from tondo.app.terminal.progress import progress
 from tondo.features.offline.outputs import check_output
+from tondo.features.progress import Advance, no_progress
 
 if TYPE_CHECKING:
     from tondo.features.definitions import FeatureView

@@ -18,7 +18,7 @@ from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import ask_service
-from tondo.app.operations.declaring import Advance, Scope, operation
+from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import (
     Data,
     check_alias_owner,
@@ -28,6 +28,7 @@ from tondo.app.operations.permissions import (
     visible_families,
 )
 from tondo.app.operations.subjects import homes_in
+from tondo.features.progress import Advance
 
 
 class Order(BaseModel):

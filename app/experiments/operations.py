@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from pydantic import BaseModel, ConfigDict
 
 from tondo.app.access.roles import Identity, Role
@@ -15,6 +13,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
 from tondo.app.operations.permissions import Data, check_alias_owner, refuse_without
 from tondo.app.times import read_moment
+from tondo.features.progress import no_progress
 
 
 class Decision(BaseModel):
@@ -32,7 +31,7 @@ def experiment_report(
 ) -> Data:
     """Compares the arms of an experiment, after checking that the assignment is sound."""
     end = read_moment(until) if until else None
-    return report(platform, experiment, _quietly, end, segment)
+    return report(platform, experiment, no_progress, end, segment)
 
 
 @operation("POST", "/experiments/{experiment}/decision", Role.OWNER)
@@ -52,7 +51,3 @@ def decide_experiment(
 def adapt_experiment(platform: Platform, experiment: str) -> Data:
     """Gives the arms that do better a larger share."""
     return adapt(platform, experiment)
-
-
-def _quietly(*progress: Any) -> None:
-    """Drops the progress: an answer has no place for it."""

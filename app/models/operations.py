@@ -21,20 +21,14 @@ from tondo.app.models.service.pruning import plan_pruning, prune
 from tondo.app.models.service.rebuild import rebuild as rebuild_version
 from tondo.app.models.service.versions import lineage as lineage_of
 from tondo.app.models.service.versions import search as search_versions
-from tondo.app.operations.declaring import (
-    Advance,
-    NewFile,
-    Page,
-    Scope,
-    operation,
-    sent_file,
-)
+from tondo.app.operations.declaring import NewFile, Page, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, refuse_without, seen, visible
 from tondo.app.operations.requests import Type, Written
 from tondo.app.operations.subjects import families_in
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.sent_code import project_in, refuse_code
 from tondo.app.times import read_as_of, read_duration, read_moment
+from tondo.features.progress import Advance
 from tondo.training.evaluation_page import Costs
 from tondo.training.gallery import ModelVersion
 from tondo.training.trainers.estimators.pickled import is_pickle

@@ -33,13 +33,12 @@ from tondo.app.operations.permissions import forbidden, of_caller, refuse_withou
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.starting_runs import check_on_record
 from tondo.app.operations.subjects import SLASH, SUBJECTS, called
+from tondo.features.progress import Advance
 from tondo.serving.web.problem import status_of
 
 interface: ContextVar[str] = ContextVar("tondo_interface", default="")
 """The protocol of the current call, for the audit log, unless it is HTTP or Python."""
 _API = "/api/v1"
-Advance = Callable[[str, int, int], None]
-"""Takes the current step, how much of it is done, and the total. What has it may take minutes."""
 NewFile = NewType("NewFile", str)
 """The path of a file that an operation makes. Over HTTP, it can be fetched afterwards."""
 Body = TypeVar("Body", bound=BaseModel)

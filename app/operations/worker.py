@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import asdict, replace
 from importlib import import_module
@@ -28,6 +28,7 @@ from tondo.app.installation.jobs.files import write_error, write_progress, write
 from tondo.app.installation.jobs.submitters import submitter_for, variables_for
 from tondo.app.installation.jobs.work import REQUEST, Desk, file_place
 from tondo.app.operations.declaring import ROWS, NewFile, Operation, checked, is_body, sent_files
+from tondo.features.progress import Advance
 
 _PAUSE_S = 0.2
 """Progress is written no more often."""
@@ -106,7 +107,7 @@ def _answer(
     return wanted.run(replace(open_platform(), project=STORED), identity, **arguments)
 
 
-def _reporter(folder: Path) -> Callable[[str, int, int], None]:
+def _reporter(folder: Path) -> Advance:
     """Writes the progress for those who wait, but not each of thousands of steps."""
     latest = -_PAUSE_S
 

@@ -14,8 +14,9 @@ from tondo.app.client.calls import Calls
 from tondo.app.client.results import Listing, Result
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.current_project import project_here
-from tondo.app.terminal.progress import Advance, no_progress, progress
+from tondo.app.terminal.progress import progress
 from tondo.features.lazy import lazy_module
+from tondo.features.progress import Advance, no_progress
 
 if TYPE_CHECKING:
     from tondo.app.runs import operations

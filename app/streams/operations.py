@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from tondo.app.access.roles import Role
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import Advance, operation
+from tondo.app.operations.declaring import operation
 from tondo.app.operations.permissions import Data
 from tondo.app.streams.service import topics
+from tondo.features.progress import Advance
 
 
 @operation("POST", "/sources/{source}/replay", Role.DEVELOPER, noted="Source")

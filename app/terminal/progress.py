@@ -8,12 +8,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from tondo.app.terminal.output import visible
+from tondo.features.progress import Advance, no_progress
 
-Advance = Callable[[str, int, int], None]
-"""Takes the current step, how much of it is done, and the total; 0 of 0 means unknown.
-
-What changes while the step lasts comes after a colon: ``train: auc 0.7123``.
-"""
 _QUIET_S, _QUIET_SHARE = 10.0, 0.05
 """Lines about one step of a log are so far apart: longer, the longer the step has taken."""
 
@@ -105,7 +101,3 @@ def _in_words(seconds: float) -> str:
     if seconds < 90:
         return f"{seconds:.0f} s"
     return f"{seconds / 60:.0f} min" if seconds < 5400 else f"{seconds / 3600:.1f} h"
-
-
-def no_progress(what: str, done: int, total: int) -> None:
-    """Reports to nobody."""

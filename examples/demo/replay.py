@@ -22,7 +22,6 @@ from tondo.examples.demo.stage import (
     NEW_YEAR,
     NOVEMBER,
     STREAMS,
-    Advance,
     Period,
     Stage,
     clock_text,
@@ -32,6 +31,7 @@ from tondo.examples.demo.stage import (
 from tondo.examples.demo.traffic import Answer, Body, Predict, Tally, open_model, tally
 from tondo.examples.flights.replay import Event, Turn, turns
 from tondo.features.durations import HOUR
+from tondo.features.progress import Advance
 from tondo.features.stream.log import EventLog
 
 Logs = Mapping[str, EventLog]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -13,9 +12,8 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.examples.flights import prepare
+from tondo.features.progress import Advance
 from tondo.training.gallery import aliases_of
-
-Advance = Callable[[str, int, int], None]
 
 PROJECT = Path(prepare.__file__).resolve().parent
 FAMILY = DEPLOYMENT = MONITOR = "flights.arrival_delay"

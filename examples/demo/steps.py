@@ -18,9 +18,10 @@ from tondo.examples.demo.online import materialize, serve
 from tondo.examples.demo.replay import replay
 from tondo.examples.demo.report import Report, Result, Step, failed, write_report
 from tondo.examples.demo.retrain import find_drift, retrain
-from tondo.examples.demo.stage import Advance, Stage
+from tondo.examples.demo.stage import Stage
 from tondo.examples.demo.starting import restart, start, stop
 from tondo.examples.demo.verification import verify
+from tondo.features.progress import Advance
 
 R = TypeVar("R", bound=Result)
 Tell = Callable[[Step], None]

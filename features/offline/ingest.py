@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -51,6 +51,7 @@ from tondo.features.offline.replacing import (
 )
 from tondo.features.offline.uniqueness import POSITION, duplicate_positions, rule_name
 from tondo.features.offline.upkeep import KeptLake
+from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_files, file_digest
 from tondo.features.reading.format import Format
@@ -60,8 +61,6 @@ from tondo.features.sources import APPENDED, DEAD_LETTERS, Source, too_early
 FUTURE_TOLERANCE = DAY
 """How far ahead of the clock ``available_at`` may be, in µs (point-in-time rules, section 9)."""
 Mask = npt.NDArray[np.bool_]
-Progress = Callable[[str, int, int], None]
-"""Called with the name of a task, how much of it is done, and the total (0 if unknown)."""
 REASON, FILE = "__reason", "__file"
 """The columns that a dead letter has in addition to those of its source."""
 BROKEN = "not as expected: "
@@ -118,7 +117,7 @@ def ingest(
     *,
     again: bool = False,
     clock: Clock | None = None,
-    progress: Progress | None = None,
+    progress: Advance | None = None,
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
     needed: Needed | None = None,
@@ -500,7 +499,7 @@ def store_dead_letters(
 
 
 def typed_pieces(
-    intake: Intake, screen: Screen, progress: Progress | None, known: KnownRows | None = None
+    intake: Intake, screen: Screen, progress: Advance | None, known: KnownRows | None = None
 ) -> Iterator[pa.Table]:
     """The valid rows of all files that are still to be read; ``screen`` counts them on the way."""
     task, done = f"ingest {intake.source.name}", 0
@@ -534,7 +533,7 @@ def replace_range(
     span: Range,
     *,
     clock: Clock | None = None,
-    progress: Progress | None = None,
+    progress: Advance | None = None,
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
     needed: Needed | None = None,

@@ -18,7 +18,6 @@ from tondo.features.joined import sources_behind
 from tondo.features.naming import is_lake_table
 from tondo.features.offline.events import EventFile, EventFiles, events_of, read_files
 from tondo.features.offline.exchange import Place
-from tondo.features.offline.ingest import Progress
 from tondo.features.offline.join_work import Job
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.outputs import check_output, scratch_at, scratch_beside, write_tables
@@ -26,6 +25,7 @@ from tondo.features.offline.outside_events import conditions_for, copy_outside, 
 from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_parts
 from tondo.features.offline.staged_join import Result, Runner, Work, bucket_count, staged_join
 from tondo.features.plan import ServicePlan
+from tondo.features.progress import Advance
 from tondo.features.reading.arrow_files import row_count
 from tondo.features.reading.files import data_files
 from tondo.features.sources import Source
@@ -72,7 +72,7 @@ class Join(Protocol):
         ...
 
 
-def local_join(lake: Lake, progress: Progress | None = None, as_of: int | None = None) -> Join:
+def local_join(lake: Lake, progress: Advance | None = None, as_of: int | None = None) -> Join:
     """A join in this process, with the lake as it is, or as it was at ``as_of`` (UTC µs)."""
 
     def join(
@@ -91,7 +91,7 @@ def join_local(
     spine: pa.Table | str | Path,
     out: str | Path,
     *,
-    progress: Progress | None = None,
+    progress: Advance | None = None,
     **options: Any,
 ) -> JoinReport:
     """Joins a spine in this process, without Ray; the ``options`` are those of ``Join``."""
@@ -259,9 +259,7 @@ def _spine_rows(spine: pa.Table | str | Path) -> int:
     return sum(row_count(file) for file in data_files([spine]))
 
 
-def in_this_process(
-    progress: Progress | None = None, threads: int = 1, job: str = "join"
-) -> Runner:
+def in_this_process(progress: Advance | None = None, threads: int = 1, job: str = "join") -> Runner:
     """Runs the tasks of a stage in threads: NumPy and Arrow release the interpreter lock."""
 
     def run(stage: str, task: Callable[[Work], Result], work: Sequence[Work]) -> list[Result]:

@@ -17,7 +17,6 @@ from tondo.features.offline.iceberg import IcebergLake, StagedFiles
 from tondo.features.offline.ingest import (
     FUTURE_TOLERANCE,
     IngestReport,
-    Progress,
     Screen,
     dead_letter_table,
     find_duplicates,
@@ -29,6 +28,7 @@ from tondo.features.offline.lake import REPEATED
 from tondo.features.offline.lake_place import LakePlace
 from tondo.features.offline.open_schema import Needed
 from tondo.features.on_ray.runner import RayRunner
+from tondo.features.progress import Advance
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import DataFile
@@ -67,7 +67,7 @@ def ingest_on_ray(
     *,
     again: bool = False,
     clock: Clock | None = None,
-    progress: Progress | None = None,
+    progress: Advance | None = None,
     future_tolerance: int = FUTURE_TOLERANCE,
     format: Format | None = None,
     needed: Needed | None = None,

@@ -16,11 +16,11 @@ from ray import cloudpickle
 from tondo.features.compute_time import count, measured
 from tondo.features.errors import TondoError
 from tondo.features.offline.iceberg import IcebergLake
-from tondo.features.offline.ingest import Progress
 from tondo.features.offline.join import JoinReport, run_join
 from tondo.features.offline.lake_place import LakePlace
 from tondo.features.offline.spine import EVENT_TIME
 from tondo.features.plan import ServicePlan
+from tondo.features.progress import Advance
 
 Work = TypeVar("Work")
 Result = TypeVar("Result")
@@ -33,9 +33,7 @@ class RayRunner:
     ``is_here`` keeps the tasks on this node.
     """
 
-    def __init__(
-        self, job: str, progress: Progress | None = None, *, is_here: bool = False
-    ) -> None:
+    def __init__(self, job: str, progress: Advance | None = None, *, is_here: bool = False) -> None:
         self._job = job
         self._progress = progress
         self._options: dict[str, Any] = {}
@@ -103,7 +101,7 @@ def join_on_ray(
     inclusive: bool = False,
     out: str | Path,
     snapshots: dict[str, int] | None = None,
-    progress: Progress | None = None,
+    progress: Advance | None = None,
     exchange: str = "",
 ) -> JoinReport:
     """Joins a spine with tasks on the Ray cluster; the result is that of ``join_local``.

@@ -15,13 +15,13 @@ from tondo.features.definitions import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.offline.events import LakeEvents, events_of
 from tondo.features.offline.exchange import Place
-from tondo.features.offline.ingest import Progress
 from tondo.features.offline.join import held, in_this_process
 from tondo.features.offline.lake import OFFSET, Condition, Lake, matching
 from tondo.features.offline.outputs import scratch_in
 from tondo.features.offline.staged_join import Runner
 from tondo.features.online.store import Cell, OnlineStore, Version
 from tondo.features.online.tail_cells import in_blocks, staged_cells, tail_cells
+from tondo.features.progress import Advance
 
 StartHead = Callable[[Version], None]
 KEPT = 2
@@ -54,7 +54,7 @@ def materialize(
     *,
     now: int,
     start_heads: StartHead | None = None,
-    progress: Progress | None = None,
+    progress: Advance | None = None,
     run: Runner | None = None,
     scratch: Place | None = None,
     inspect: Callable[[Iterator[Cell]], Iterator[Cell]] = iter,
@@ -140,7 +140,7 @@ def cells_before(
     cut: int,
     folder: str,
     run: Runner,
-    progress: Progress | None = None,
+    progress: Advance | None = None,
 ) -> Iterator[Cell]:
     """A cell for every entity with events before a cut (UTC µs), in the order of the keys."""
     blocks = in_blocks(pieces_before(view, lake, snapshot, cut))

@@ -25,10 +25,10 @@ from tondo.features.offline.exchange import (
     write_parts,
     write_split,
 )
-from tondo.features.offline.ingest import Progress
 from tondo.features.offline.join_work import buckets_of_ids
 from tondo.features.offline.staged_join import Runner
 from tondo.features.online.store import Cell
+from tondo.features.progress import Advance
 
 _BLOCK, _PARTIALS = 10_000, 2_000_000
 """The most events that are aggregated at once, and the most partials that these can have."""
@@ -42,7 +42,7 @@ _CELLS = 1_000
 
 
 def tail_cells(
-    view: FeatureView, events: pa.Table, cut: int, progress: Progress | None = None
+    view: FeatureView, events: pa.Table, cut: int, progress: Advance | None = None
 ) -> Iterator[Cell]:
     """A cell for every entity with events, in the order of the keys."""
     # Events of one entity that follow each other are aggregated at once, and its state, which is

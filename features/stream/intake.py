@@ -22,6 +22,7 @@ from tondo.features.errors import Conflict
 from tondo.features.files import storage, write_file
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.ingest import digest_of
+from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.table import TypedRows
 from tondo.features.sources import Source
@@ -32,7 +33,6 @@ ORIGIN = "__origin"
 """The column of rows in the log that has their file, and their number."""
 _ROWS = 10_000
 _PLACEABLE = ("str", "int", "bool", "time")
-Progress = Callable[[str, int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ def append_files(
     folder: Path,
     *,
     again: bool = False,
-    progress: Progress | None = None,
+    progress: Advance | None = None,
     admit: Callable[[Sequence[TypedRows]], None] = lambda files: None,
 ) -> Appended:
     """Appends the files' rows to the log, each to its partition.

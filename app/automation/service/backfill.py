@@ -12,9 +12,9 @@ from tondo.app.errors import BadInput, Cancelled, Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
 from tondo.app.runs.service.request import RunRequest, new_run_id
-from tondo.app.runs.service.run import Advance
 from tondo.app.runs.service.training import run_here, submit
 from tondo.app.times import written
+from tondo.features.progress import Advance
 from tondo.training.splits import RollingSplit
 
 Data = dict[str, Any]

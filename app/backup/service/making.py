@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import shutil
 import sqlite3
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -34,11 +34,11 @@ from tondo.app.times import written
 from tondo.features.clock import Clock
 from tondo.features.errors import TondoError
 from tondo.features.offline.lake_place import CATALOG
+from tondo.features.progress import Advance
 from tondo.serving.prediction_logs.spool import holding
 from tondo.training.gallery import SqliteGallery
 from tondo.training.gallery.lock import WriterLock
 
-Report = Callable[[str, int, int], None]
 LEFT = ".part-"
 """How the names of folders begin that are not complete yet."""
 _REFERRING = ("control", "llm", "keys", "gallery", "stream", "online")
@@ -59,7 +59,7 @@ class Backup:
     elsewhere: tuple[str, ...]
 
 
-def back_up(platform: Platform, folder: Path, keep: int | None, report: Report) -> Backup:
+def back_up(platform: Platform, folder: Path, keep: int | None, report: Advance) -> Backup:
     """Makes a backup in a folder, whole or not at all, and removes all but the latest ``keep``.
 
     Removes none if anything was damaged, since an earlier backup may have it whole.
@@ -97,7 +97,7 @@ def alone(folder: Path) -> Iterator[None]:
         lock.release()
 
 
-def _made(platform: Platform, home: Path, folder: Path, report: Report) -> Backup:
+def _made(platform: Platform, home: Path, folder: Path, report: Advance) -> Backup:
     now = platform.clock.now()
     place = folder / stamp(now)
     part = folder / f"{LEFT}{place.name}"
@@ -130,7 +130,7 @@ def _made(platform: Platform, home: Path, folder: Path, report: Report) -> Backu
     )
 
 
-def copy_home(platform: Platform, copier: Copier, report: Report) -> None:
+def copy_home(platform: Platform, copier: Copier, report: Advance) -> None:
     """Copies a home as of one moment."""
     home = platform.home
     names = sorted(path.name for path in home.root.iterdir() if path.name != home.run.name)

@@ -30,10 +30,10 @@ from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import TondoError
 from tondo.features.offline.lake_place import CATALOG
+from tondo.features.progress import Advance
 from tondo.training.gallery.port import Audit
 
 Data = dict[str, Any]
-Report = Callable[[str, int, int], None]
 CarryOver = Callable[[Platform, Platform, Record], Sequence[Data]]
 """Adds the later entries of a home's audit log to the copy of a backup, and summarizes them."""
 
@@ -51,7 +51,7 @@ class Restored:
     lost: Sequence[Mapping[str, Any]]
 
 
-def restore(platform: Platform, place: Path, report: Report, carry_over: CarryOver) -> Restored:
+def restore(platform: Platform, place: Path, report: Advance, carry_over: CarryOver) -> Restored:
     """Replaces the home by a backup, or by the latest one in a folder of backups.
 
     The present home is renamed. Raises Conflict while the platform runs, and DamagedData for a
@@ -99,7 +99,7 @@ def failed_restore_on_record(platform: Platform, place: str) -> Iterator[None]:
         raise
 
 
-def copy_checked(folder: Path, part: Path, report: Report) -> None:
+def copy_checked(folder: Path, part: Path, report: Advance) -> None:
     """Copies every file of a backup. Raises DamagedData for one that is missing or differs."""
     digests = read_digests(folder)
     for number, (path, digest) in enumerate(digests.items()):

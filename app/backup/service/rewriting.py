@@ -30,16 +30,16 @@ from tondo.app.backup.service.stored import (
 )
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform, platform_at
+from tondo.features.progress import Advance
 from tondo.features.storage import open_storage
 
 Data = dict[str, Any]
 Erase = Callable[[Platform], Data]
 """Erases the entity from an installation, and returns the proof."""
-Report = Callable[[str, int, int], None]
 _AWAY = "not reachable from here: remove old backups"
 
 
-def erase_in_backups(platform: Platform, erase: Erase, report: Report) -> list[Data]:
+def erase_in_backups(platform: Platform, erase: Erase, report: Advance) -> list[Data]:
     """Cleans all backups that this installation has made and can reach, and lists the others.
 
     A backup is replaced only when its new copy is complete.
@@ -62,7 +62,7 @@ def has_leftovers(row: Data) -> bool:
 
 
 def _in_folder(
-    place: str, locations: Collection[str], erase: Erase, report: Report
+    place: str, locations: Collection[str], erase: Erase, report: Advance
 ) -> Iterator[Data]:
     folder = on_disk(place).absolute()
     if not folder.is_dir():
@@ -82,7 +82,7 @@ def _in_folder(
             yield _tried(str(backup), partial(_rewritten, backup, erase, report))
 
 
-def _on_storage(platform: Platform, url: str, erase: Erase, report: Report) -> Iterator[Data]:
+def _on_storage(platform: Platform, url: str, erase: Erase, report: Advance) -> Iterator[Data]:
     storage = open_storage(url)
     try:
         names = backups_on(storage)
@@ -110,7 +110,7 @@ def _tried(backup: str, rewrite: Callable[[], Data]) -> Data:
         return {"backup": backup, "rows": None, "left": f"{why}: remove it"}
 
 
-def _rewritten(backup: Path, erase: Erase, report: Report) -> Data:
+def _rewritten(backup: Path, erase: Erase, report: Advance) -> Data:
     """Replaces a backup if it has anything of the entity."""
     with TemporaryDirectory(dir=backup.parent, prefix=LEFT) as place:
         proof, part = _cleaned(backup, Path(place), erase, report)
@@ -122,7 +122,9 @@ def _rewritten(backup: Path, erase: Erase, report: Report) -> Data:
     return proof
 
 
-def _cleaned(backup: Path, scratch: Path, erase: Erase, report: Report) -> tuple[Data, Path | None]:
+def _cleaned(
+    backup: Path, scratch: Path, erase: Erase, report: Advance
+) -> tuple[Data, Path | None]:
     """What was erased, and a new backup without it in ``scratch``; None if there was nothing."""
     home, part = scratch / "former", scratch / f"{backup.name}-erased"
     home.mkdir()

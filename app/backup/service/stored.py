@@ -12,9 +12,10 @@ from dataclasses import replace
 from pathlib import Path
 
 from tondo.app.backup.service.copying import DIGESTS, HOME, RECORD, digests_in, read_digests
-from tondo.app.backup.service.making import Backup, Report, back_up, existing_home
+from tondo.app.backup.service.making import Backup, back_up, existing_home
 from tondo.app.errors import DamagedData, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.features.progress import Advance
 from tondo.features.storage import Storage, open_storage
 from tondo.training.gallery.lock import WriterLock
 
@@ -32,7 +33,7 @@ def on_disk(place: str) -> Path:
     return Path(place.removeprefix(_DISK))
 
 
-def back_up_to(platform: Platform, url: str, keep: int | None, report: Report) -> Backup:
+def back_up_to(platform: Platform, url: str, keep: int | None, report: Advance) -> Backup:
     """Makes a backup in a folder on a storage; see ``back_up``.
 
     For a moment this needs room for a copy beside the home. No other platform may use the folder.
@@ -52,7 +53,7 @@ def back_up_to(platform: Platform, url: str, keep: int | None, report: Report) -
 
 
 @contextmanager
-def fetched(platform: Platform, url: str, report: Report) -> Iterator[Path]:
+def fetched(platform: Platform, url: str, report: Advance) -> Iterator[Path]:
     """A stored backup, or the latest one in a folder of them, as a folder beside the home.
 
     Raises NotFound if there is none.
@@ -88,7 +89,7 @@ def _beside_home(platform: Platform, name: str) -> Iterator[Path]:
         shutil.rmtree(folder, ignore_errors=True)
 
 
-def _upload(storage: Storage, folder: Path, report: Report) -> int:
+def _upload(storage: Storage, folder: Path, report: Advance) -> int:
     """Stores the files that the storage lacks, then the record; returns the bytes of the files."""
     sizes = storage.at(FILES).sizes()  # a killed upload leaves an empty file on Azure
     digests, new_bytes = read_digests(folder), 0
@@ -110,7 +111,7 @@ def store_record(storage: Storage, name: str, folder: Path) -> None:
         storage.write(f"{name}/{part}", (folder / part).read_bytes())
 
 
-def replace_stored(storage: Storage, name: str, folder: Path, report: Report) -> None:
+def replace_stored(storage: Storage, name: str, folder: Path, report: Advance) -> None:
     """Replaces a stored backup by the one in a folder, of which there is always a whole copy."""
     _upload(storage, folder, report)
     _remove(storage, name)

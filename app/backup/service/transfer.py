@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -12,11 +11,10 @@ from tondo.app.catalog.store import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import PLATFORM, on_record
 from tondo.app.installation.compose import Platform, copy_tables
+from tondo.features.progress import Advance
 
-Report = Callable[[str, int, int], None]
 
-
-def transfer(platform: Platform, report: Report, *, back: bool) -> Path | None:
+def transfer(platform: Platform, report: Advance, *, back: bool) -> Path | None:
     """Copies everything that servers can keep to those in the settings, or ``back`` to the home.
 
     It can be repeated after an interruption. Returns the folder to which it has moved the files
@@ -42,7 +40,7 @@ def transfer(platform: Platform, report: Report, *, back: bool) -> Path | None:
 _SERVERS = ("state", "storage")
 
 
-def _copy(source: Platform, target: Platform, report: Report) -> None:
+def _copy(source: Platform, target: Platform, report: Advance) -> None:
     place = source.home.catalog
     former, new = source.database(place), target.database(place)
     if not former.exists():
@@ -55,7 +53,7 @@ def _copy(source: Platform, target: Platform, report: Report) -> None:
         copy_catalog(former, new, source.clock)
 
 
-def _copy_data(source: Platform, target: Platform, report: Report) -> None:
+def _copy_data(source: Platform, target: Platform, report: Advance) -> None:
     artifacts, digests = target.artifacts(), source.artifacts().digests()
     for number, digest in enumerate(digests):
         report("models", number, len(digests))

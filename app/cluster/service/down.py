@@ -22,16 +22,16 @@ from tondo.app.installation.cluster import (
     same_process,
 )
 from tondo.app.installation.compose import Platform
+from tondo.features.progress import Advance
 from tondo.features.ray_internals import disconnect
 
-Report = Callable[[str, int, int], None]
 _STEPS = 3
 _GRACE_SECONDS = 15.0
 _POLL_SECONDS = 0.1
 _LOG, _COUNTS = "the prediction log", "the counts of tondo slo"
 
 
-def down(platform: Platform, report: Report) -> str:
+def down(platform: Platform, report: Advance) -> str:
     """Stops every process of the cluster; returns a summary, and any warnings.
 
     Raises Unavailable, naming the processes that did not stop.
@@ -46,14 +46,14 @@ def down(platform: Platform, report: Report) -> str:
         settle(platform, is_final=True)
 
 
-def _stop(platform: Platform, cluster: Cluster, report: Report) -> str:
+def _stop(platform: Platform, cluster: Cluster, report: Advance) -> str:
     report("finishing work in flight", 0, _STEPS)
     is_running = cluster.alive() and not is_starting(platform.home.ray_log, cluster)
     warnings = _finish(cluster, platform) if is_running else []
     return "\n".join([_leave(platform, cluster, report), *warnings])
 
 
-def _leave(platform: Platform, cluster: Cluster, report: Report) -> str:
+def _leave(platform: Platform, cluster: Cluster, report: Advance) -> str:
     """Stops Ray if the platform started it; returns a one-line summary."""
     if not cluster.owned:
         platform.home.cluster.unlink(missing_ok=True)

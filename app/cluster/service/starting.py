@@ -7,16 +7,17 @@ from tondo.app.cluster.service.optional_services import replace_running_services
 from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
+from tondo.features.progress import Advance
 
 
-def up(platform: Platform, address: str | None, report: lifecycle.Report) -> str:
+def up(platform: Platform, address: str | None, report: Advance) -> str:
     """Starts what is not running yet; see ``lifecycle.up``."""
     with failure_on_record(platform, PLATFORM, "settings", "start"):  # such as a port in use
         summary = lifecycle.up(platform, address, report, _serve_api)
     return _with_services(platform, summary, "tondo up")
 
 
-def restart(platform: Platform, report: lifecycle.Report) -> str:
+def restart(platform: Platform, report: Advance) -> str:
     """Replaces the processes of a running platform; see ``lifecycle.restart``."""
     with failure_on_record(platform, PLATFORM, "settings", "restart"):
         summary = lifecycle.restart(platform, report, serve_all)

@@ -45,10 +45,10 @@ from tondo.app.installation.settings import (
     deprecations,
     lacking_for_nodes,
 )
+from tondo.features.progress import Advance
 from tondo.features.ray_internals import disconnect
 from tondo.training.gallery.lock import WriterLock
 
-Report = Callable[[str, int, int], None]
 Start = Callable[[Platform, Cluster], None]
 Work = Callable[[Callable[[], None]], None]
 NOTHING_TO_DO = "nothing to do"
@@ -59,7 +59,7 @@ _OTHER_VERSION = "Version mismatch"
 """What Ray says if a cluster has another version of it."""
 
 
-def up(platform: Platform, address: str | None, report: Report, also: Start | None = None) -> str:
+def up(platform: Platform, address: str | None, report: Advance, also: Start | None = None) -> str:
     """Starts what is not running yet, ``also`` last; returns a one-line summary.
 
     Raises SettingsError if a client library is missing, Conflict for a taken port, Unavailable if a
@@ -97,7 +97,7 @@ def up(platform: Platform, address: str | None, report: Report, also: Start | No
         return f"up in {time.monotonic() - began:.1f} s: {_where(cluster)}"
 
 
-def restart(platform: Platform, report: Report, also: Start, work: Work | None = None) -> str:
+def restart(platform: Platform, report: Advance, also: Start, work: Work | None = None) -> str:
     """Replaces all processes but Ray's, ``also`` last, for instance by those of a new release.
 
     Predictions do not pause. While no other process runs, ``work`` is done, if there is any; it
@@ -170,7 +170,7 @@ def _check_place(platform: Platform, cluster: Cluster) -> None:
         )
 
 
-def _start(platform: Platform, report: Report) -> Cluster:
+def _start(platform: Platform, report: Advance) -> Cluster:
     old = read_cluster(platform.home.cluster)
     if old is not None and old.owned:
         forget(platform, old)  # the remaining processes of a dead cluster hold its ports
@@ -230,7 +230,7 @@ def _new_cluster(platform: Platform, address: str) -> Cluster:
     )
 
 
-def _bring_up(platform: Platform, cluster: Cluster, report: Report) -> None:
+def _bring_up(platform: Platform, cluster: Cluster, report: Advance) -> None:
     """Starts the control actor and the predictors on a cluster; the control loop starts the rest.
 
     Raises Unavailable if one of them does not start.

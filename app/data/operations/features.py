@@ -12,10 +12,11 @@ from tondo.app.data.service.caller_features import plan_for
 from tondo.app.data.service.ingest import given_row, request_row
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import Advance, Scope, operation
+from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.requests import Until, end_of, optional_moment
 from tondo.features.plan import resolve
+from tondo.features.progress import Advance
 
 
 class Values(BaseModel):

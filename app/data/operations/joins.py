@@ -15,7 +15,7 @@ from tondo.app.data.service.caller_features import check_readable, library_for, 
 from tondo.app.data.service.visibility import mark_set, visible_set, visible_sets
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import Advance, NewFile, Scope, operation, sent_file
+from tondo.app.operations.declaring import NewFile, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, hidden_as, of_caller
 from tondo.app.operations.requests import Definitions, Type, Written, optional_moment
 from tondo.app.times import read_as_of, read_duration, read_moment
@@ -24,6 +24,7 @@ from tondo.features.offline.dated_spine import Dates
 from tondo.features.offline.labels import Label
 from tondo.features.offline.splits import Split, entity_splits
 from tondo.features.plan import ServicePlan
+from tondo.features.progress import Advance
 
 _WITHIN = "7d"
 

@@ -16,10 +16,11 @@ from tondo.app.data.service.visibility import table_filter
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import batch_table
-from tondo.app.operations.declaring import Advance, Scope, operation
+from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, of_caller
 from tondo.app.operations.requests import Definitions
 from tondo.app.operations.subjects import SLASH
+from tondo.features.progress import Advance
 
 
 class Maintenance(BaseModel):

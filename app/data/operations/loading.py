@@ -13,11 +13,12 @@ from tondo.app.data.service.ingest import put_in
 from tondo.app.data.service.previews import preview_file
 from tondo.app.errors import BadInput, usage
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import Advance, Scope, operation, sent_file
+from tondo.app.operations.declaring import Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
 from tondo.app.operations.requests import Definitions, Written
 from tondo.app.times import read_span
 from tondo.features.offline.ingest import ALL_TIME
+from tondo.features.progress import Advance
 
 
 class Preview(BaseModel):

@@ -45,12 +45,12 @@ from tondo.features.offline.load_review import Reader, added_rows, review
 from tondo.features.offline.stored_review import before_image_remarks
 from tondo.features.offline.text_constants import rule_constant_remarks
 from tondo.features.plan import ServicePlan, resolve
+from tondo.features.progress import Advance
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
 from tondo.serving.inputs.fields import field, read_fields
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 
 

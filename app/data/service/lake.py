@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 from tondo.app.data.service.prediction_table import LakePredictions
@@ -16,9 +15,9 @@ from tondo.features.library import Library
 from tondo.features.offline.lake import Snapshot, unknown_table
 from tondo.features.offline.training_set import RECORD, load_training_set
 from tondo.features.offline.upkeep import Kept, Retention, Rules, judge, keep
+from tondo.features.progress import Advance
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 _EXCHANGED = 7 * DAY
 

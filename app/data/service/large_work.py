@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,7 @@ from tondo.features.offline.join import (
 )
 from tondo.features.offline.staged_join import Runner
 from tondo.features.plan import ServicePlan
+from tondo.features.progress import Advance
 from tondo.features.reading.files import data_files
 from tondo.features.sources import Source
 
@@ -27,7 +28,6 @@ LARGE_ROWS = 1_000_000
 """Work on so many rows is large."""
 _ROW_BYTES = 100
 """Files do not always say how many rows they have. This is what a row may take."""
-Advance = Callable[[str, int, int], None]
 
 
 def ingest_files(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, replace
 from functools import partial
@@ -38,6 +38,7 @@ from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Cell, Version
 from tondo.features.online.tail_cells import tail_cells
 from tondo.features.plan import ServicePlan, ViewPlan, resolve
+from tondo.features.progress import Advance
 from tondo.features.sources import Source
 from tondo.features.stream.topics.history import wait_for_history
 from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
@@ -46,7 +47,6 @@ from tondo.training.gallery.lock import WriterLock
 if TYPE_CHECKING:
     from tondo.features.stream.processor import StreamProcessor
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 _ANSWER_SECONDS, _TOPIC_S = 300.0, 60.0
 

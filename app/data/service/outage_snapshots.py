@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from tondo.app.catalog.resources import Resource
@@ -17,8 +17,8 @@ from tondo.features.durations import DAY
 from tondo.features.library import Library
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.plan import resolve
+from tondo.features.progress import Advance
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -38,11 +38,11 @@ from tondo.features.offline.training_set import (
     training_sets,
 )
 from tondo.features.plan import ServicePlan
+from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_file, omission_remarks
 from tondo.features.reading.format import Format
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 
 

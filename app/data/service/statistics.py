@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import asdict
 from typing import Any
 
@@ -16,8 +15,8 @@ from tondo.app.times import written
 from tondo.features.library import Library
 from tondo.features.offline.statistics import Moments, view_statistics
 from tondo.features.plan import resolve
+from tondo.features.progress import Advance
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 
 

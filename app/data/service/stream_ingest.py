@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -24,6 +24,7 @@ from tondo.features.offline.known_rows import known_rows
 from tondo.features.offline.lake import Lake, source_table
 from tondo.features.offline.load_review import added_rows, conflict_remark, conflicts_in, rows_text
 from tondo.features.offline.open_schema import Needed
+from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
@@ -31,7 +32,6 @@ from tondo.features.sources import Source
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.screen import OUTCOMES
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 
 

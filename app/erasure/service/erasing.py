@@ -15,6 +15,7 @@ from tondo.app.erasure.service.scope import Scope, scope_of
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.compose import Platform
 from tondo.features.library import Library
+from tondo.features.progress import Advance
 from tondo.features.subject import Subject
 
 
@@ -22,7 +23,7 @@ def erase(
     platform: Platform,
     library: Library,
     subject: Subject,
-    report: lifecycle.Report,
+    report: Advance,
     *,
     across_projects: bool = False,
     include: Collection[str] = (),
@@ -35,7 +36,7 @@ def erase(
         return _erase(scope, report)
 
 
-def _erase(scope: Scope, report: lifecycle.Report) -> dict[str, Any]:
+def _erase(scope: Scope, report: Advance) -> dict[str, Any]:
     platform = scope.platform
     proofs: list[dict[str, Any]] = []
 

@@ -32,9 +32,9 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.features.library import Library
 from tondo.features.naming import did_you_mean
+from tondo.features.progress import Advance
 from tondo.features.subject import Subject
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 _OUTSIDE = (
     "copies elsewhere, such as backups, exports and ingested files: unknown to Tondo",

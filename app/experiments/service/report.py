@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 from typing import Any
 
@@ -34,8 +34,8 @@ from tondo.app.experiments.service.study import Study, study_of
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.live_quality import known_outcomes
 from tondo.app.times import written
+from tondo.features.progress import Advance
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 _MOST_SEGMENTS = 20
 _MOST_MIXED = 0.01

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -34,6 +33,7 @@ from tondo.features.offline.outputs import (
 )
 from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.text_constants import join_constant_remarks
+from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
 from tondo.features.sources import Source
@@ -43,7 +43,6 @@ from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.package import load_package
 from tondo.training.package.answer import PREDICTION
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 _RUN = re.compile(r"[\w.-]+")
 _FILES = (*SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")

@@ -21,7 +21,6 @@ from tondo.app.projects.service.loading.paths import load_library, load_model
 from tondo.app.runs.service.compute_usage import metered, unrecorded_file
 from tondo.app.runs.service.model_files import model_file, sent_for
 from tondo.app.runs.service.request import new_run_id
-from tondo.app.runs.service.run import Advance
 from tondo.app.runs.service.trainers import trainer_of
 from tondo.app.runs.service.training_quota import training_slot
 from tondo.app.runs.service.user_errors import user_errors
@@ -29,6 +28,7 @@ from tondo.features.offline.join import local_join
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.offline.training_set import rebuild as rebuild_set
 from tondo.features.plan import ServicePlan, resolve
+from tondo.features.progress import Advance
 from tondo.features.project_folders import import_folders
 from tondo.features.reading.files import file_digest
 from tondo.training.canvas import CanvasModel

@@ -7,7 +7,7 @@ only the data can differ. Those of answered requests are what the model really g
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from functools import cache, partial
@@ -44,6 +44,7 @@ from tondo.features.errors import DamagedData
 from tondo.features.naming import did_you_mean
 from tondo.features.offline.join import join_table
 from tondo.features.offline.lake import Condition
+from tondo.features.progress import Advance
 from tondo.serving.monitoring import (
     DriftPolicy,
     DriftReport,
@@ -58,7 +59,6 @@ from tondo.training.package.baseline import binned_values
 from tondo.training.package.columns import text_outputs
 from tondo.training.package.scoring import score_table
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 _NAMED = 10
 """How many drifted columns, and segments of each, a line names."""

@@ -8,7 +8,7 @@ request are ranked together.
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -29,6 +29,7 @@ from tondo.features.offline.labels import Label, label_plan
 from tondo.features.offline.lake import Condition, Lake, with_table_schema
 from tondo.features.online.consistency import AT
 from tondo.features.plan import ServicePlan, resolve
+from tondo.features.progress import Advance
 from tondo.features.sources import Source
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel, Spine
@@ -38,7 +39,6 @@ from tondo.training.package.answer import PREDICTION, SINGLE, Answer
 from tondo.training.scores import expected_metrics, is_calibrated
 from tondo.training.spine import label_column
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 _ROW, _LABEL = "__row", "__outcome"
 _OTHER = "its answers are of another kind than the labels in the model file, or its package is gone"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
@@ -28,9 +28,9 @@ from tondo.features.online import consistency
 from tondo.features.online.consistency import Logged
 from tondo.features.online.rejoined import rejoined
 from tondo.features.plan import ServicePlan, ViewPlan, resolve
+from tondo.features.progress import Advance
 from tondo.serving.prediction_logs.records import fixed_columns
 
-Advance = Callable[[str, int, int], None]
 Data = dict[str, Any]
 
 

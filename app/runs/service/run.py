@@ -53,6 +53,7 @@ from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.training_set import load_training_set, read_bad_values
 from tondo.features.outside.table import open_outside
 from tondo.features.plan import ServicePlan
+from tondo.features.progress import Advance
 from tondo.features.project_folders import import_folders
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
@@ -76,7 +77,6 @@ from tondo.training.stepping import Caching
 from tondo.training.trainers.port import LateTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
 
-Advance = Callable[[str, int, int], None]
 _RECORDED = ("version", "metric", "value", "metrics", "parameters", "promoted", "held", "inputs")
 """The parts of a result that are recorded with the run, to search and compare runs by."""
 

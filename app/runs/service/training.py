@@ -43,11 +43,12 @@ from tondo.app.runs.service.request import (
     kept_request,
     new_run_id,
 )
-from tondo.app.runs.service.run import Advance, Run
+from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.runs import record_run
 from tondo.app.runs.service.trainers import as_given
 from tondo.app.runs.service.training_quota import refuse_over_quota, training_slot
 from tondo.app.runs.service.training_slots import admission_lock
+from tondo.features.progress import Advance
 from tondo.training.canvas import Resources
 from tondo.training.provenance import code_state
 
