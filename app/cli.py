@@ -45,8 +45,8 @@ from tondo.app.terminal.output import note
 from tondo.app.terminal.repeated_options import repeated_option_warnings
 from tondo.examples.bench import command as bench
 from tondo.examples.demo import command as demo
-from tondo.features.boundary import Unexpected, is_from_user_code, summary_of, wrapped
 from tondo.features.errors import is_transient
+from tondo.features.system.boundary import Unexpected, is_from_user_code, summary_of, wrapped
 
 DONE, FAILED, WRONG_USAGE, INTERRUPTED = 0, 1, 2, 130
 

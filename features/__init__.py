@@ -2,11 +2,27 @@
 
 from __future__ import annotations
 
-from tondo.features.lazy import names_of
+from tondo.features.system.lazy import names_of
 
 TYPE_CHECKING = False  # importing `typing` would take longer than this module
 if TYPE_CHECKING:
-    from tondo.features.aggregations import (
+    from tondo.features.definitions.expecting import Expect
+    from tondo.features.definitions.library import Library, resolve
+    from tondo.features.definitions.plan import ServicePlan
+    from tondo.features.definitions.sources import Entity, Source
+    from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
+    from tondo.features.durations import Duration, days, hours, milliseconds, minutes, seconds
+    from tondo.features.errors import (
+        BadInput,
+        Conflict,
+        DamagedData,
+        DefinitionError,
+        FeatureError,
+        NotFound,
+        TondoError,
+        Unavailable,
+    )
+    from tondo.features.language.aggregations import (
         Aggregation,
         approx_distinct,
         approx_quantiles,
@@ -23,26 +39,6 @@ if TYPE_CHECKING:
         top_k,
         variance,
     )
-    from tondo.features.definitions import (
-        Entity,
-        FeatureService,
-        FeatureView,
-        RequestView,
-        Source,
-        ViewRole,
-    )
-    from tondo.features.durations import Duration, days, hours, milliseconds, minutes, seconds
-    from tondo.features.errors import (
-        BadInput,
-        Conflict,
-        DamagedData,
-        DefinitionError,
-        FeatureError,
-        NotFound,
-        TondoError,
-        Unavailable,
-    )
-    from tondo.features.expecting import Expect
     from tondo.features.language.expressions import (
         Expr,
         col,
@@ -54,9 +50,7 @@ if TYPE_CHECKING:
         ref,
         when,
     )
-    from tondo.features.library import Library
     from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
-    from tondo.features.plan import ServicePlan, resolve
 
 __all__ = [
     "Aggregation",
@@ -117,16 +111,16 @@ if not TYPE_CHECKING:  # which would take every name for one of these
     __getattr__, __dir__ = names_of(
         "tondo.features",
         {
-            "aggregations": "Aggregation approx_distinct approx_quantiles count distinct first "
-            "histogram last max mean min stddev sum top_k variance",
+            "language.aggregations": "Aggregation approx_distinct approx_quantiles count "
+            "distinct first histogram last max mean min stddev sum top_k variance",
             "definitions": "Entity FeatureService FeatureView RequestView Source ViewRole",
             "durations": "Duration days hours milliseconds minutes seconds",
-            "expecting": "Expect",
+            "definitions.expecting": "Expect",
             "errors": "BadInput Conflict DamagedData DefinitionError FeatureError NotFound "
             "TondoError Unavailable",
             "language.expressions": "Expr col cosine dot geo_distance lit query_time ref when",
-            "library": "Library",
+            "definitions.library": "Library resolve",
             "outside.places": "Delta Iceberg Parquet Query",
-            "plan": "ServicePlan resolve",
+            "definitions.plan": "ServicePlan",
         },
     )

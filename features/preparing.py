@@ -12,8 +12,6 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.boundary import boundary
-from tondo.features.dtypes import dtype_of, to_arrow
 from tondo.features.errors import BadInput, NotFound, TondoError
 from tondo.features.reading.file_order import file_order
 from tondo.features.reading.file_ranges import range_remarks
@@ -22,6 +20,8 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.names import header_remarks
 from tondo.features.reading.spelled_dates import month_number
 from tondo.features.reading.table import TypedRows
+from tondo.features.system.boundary import boundary
+from tondo.features.values.dtypes import dtype_of, to_arrow
 
 __all__ = ["TondoError", "month_number", "read_files", "read_table"]
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.clock import Clock
+from tondo.features.system.clock import Clock
 
 
 class ManualClock(Clock):

@@ -16,7 +16,11 @@ from ray import serve
 from ray.util import metrics as ray_metrics
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from tondo.features.ray_internals import await_proxies, delete_application, serve_applications
+from tondo.features.system.ray_internals import (
+    await_proxies,
+    delete_application,
+    serve_applications,
+)
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.http import GatewayApp
 from tondo.genai_gateway.money.ledger import Ask, Balance, Batch, Grant, Ledger

@@ -18,9 +18,9 @@ import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.offline.exchange import Place, read_place, write_parts
-from tondo.features.offline.lake_files import file_system
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.staged_join import Runner
+from tondo.features.system.lake_files import file_system
 from tondo.training.package import Package, Runtime, load_package
 from tondo.training.package.answer import PREDICTED_CLASS, PREDICTION, Answer
 from tondo.training.package.scoring import score_table

@@ -14,8 +14,8 @@ from typing import Any
 
 import orjson
 
-from tondo.features.deadline import current_deadline
 from tondo.features.errors import NotFound, TondoError
+from tondo.features.system.deadline import current_deadline
 from tondo.serving.admission import Admission
 from tondo.serving.errors import Unavailable
 from tondo.serving.inputs.call import Call

@@ -18,8 +18,8 @@ from ray.serve.config import AutoscalingConfig, AutoscalingPolicy
 from ray.serve.schema import ApplicationStatus
 from ray.util import metrics as ray_metrics
 
-from tondo.features.clock import SystemClock
-from tondo.features.ray_internals import (
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.ray_internals import (
     delete_application,
     listen_on_own_address,
     serve_applications,

@@ -16,10 +16,10 @@ from typing import Any, Protocol, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.clock import Clock
-from tondo.features.deadline import current_deadline
 from tondo.features.online import Served
 from tondo.features.online.served import ServedMany
+from tondo.features.system.clock import Clock
+from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.split import CURRENT, SHADOW, model_of
 from tondo.serving.arms.trial import Trial
 from tondo.serving.capacity.cpu_affinity import roam

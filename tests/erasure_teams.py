@@ -19,9 +19,9 @@ from tondo.app.data.service import statistics
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
+from tondo.features.definitions.library import resolve
 from tondo.features.offline.training_set import build_training_set
 from tondo.features.online.materialize import materialize
-from tondo.features.plan import resolve
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.serving.models.model import Version
 from tondo.serving.prediction_logs.buffer import table_name

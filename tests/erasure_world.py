@@ -18,11 +18,10 @@ from tondo.app.data.service.online import get_online
 from tondo.app.installation.compose import Platform
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, last
 from tondo.features import sum as total
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.join import join_local
 from tondo.features.offline.training_set import build_training_set
 from tondo.features.online.materialize import materialize
-from tondo.features.plan import resolve
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.serving.prediction_logs.spool import SpoolSink

@@ -20,7 +20,7 @@ import pyarrow.parquet as pq
 import tondo
 from tests.frame_cases import Case, Row, make_case
 from tondo.features import TondoError
-from tondo.features.boundary import WrappedError
+from tondo.features.system.boundary import WrappedError
 
 DEFINITIONS = """
 from datetime import datetime

@@ -34,8 +34,9 @@ from tondo.features import (
 from tondo.features import sum as total
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.dtypes import to_arrow
-from tondo.features.library import Library
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.offline.lake import OFFSET, PARTITION, source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import Served
@@ -44,8 +45,7 @@ from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.served import Position
 from tondo.features.online.store import Head, Version
-from tondo.features.plan import ServicePlan, ViewPlan, resolve
-from tondo.features.view_test import events_table
+from tondo.features.values.dtypes import to_arrow
 
 SCHEMA = {"a": str, "b": int, "x": float, "n": int, "s": str, "seq": int, "id": str,
           "vector": list[float], "at": "time", "known": "time"}  # fmt: skip

@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any
 
 from tondo.features import Entity, FeatureView, Source, col, count, last, mean
-from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import view_id
@@ -26,6 +25,7 @@ from tondo.features.online.store import Version
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.stream.snapshots import Snapshots, open_checkpoint
+from tondo.features.system.clock import SystemClock
 from tondo.training.artifacts import LocalArtifacts
 
 POINTS = {

@@ -15,7 +15,7 @@ from pathlib import Path
 import optuna  # noqa: F401  so that the processes do not import it one after the other
 
 from tests.learnable_flights import flights_model, flights_plan, write_flights
-from tondo.features.clock import SystemClock
+from tondo.features.system.clock import SystemClock
 from tondo.training.dataset import TrainingFrame, make_dataset, write_split
 from tondo.training.progress import silent
 from tondo.training.trainers.port import TrainingJob

@@ -24,7 +24,7 @@ from tondo.features import (
     mean,
     resolve,
 )
-from tondo.features.plan import ServicePlan
+from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel, Spine, TimeSplit
 
 START = 1_356_998_400_000_000

@@ -11,7 +11,7 @@ import xgboost
 
 from tests.learnable_flights import flights_frame, flights_plan
 from tondo.features import col
-from tondo.features.plan import ServicePlan
+from tondo.features.definitions.plan import ServicePlan
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.package import PackageContent, compile_table, matrix_columns, write_package
 from tondo.training.package.answer import PROBABILITY, Answer

@@ -7,9 +7,9 @@ from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
-from tondo.features.clock import Clock
 from tondo.features.stream.log import NO_ROW, Event, check_count, check_partition, removed
 from tondo.features.stream.rows import Packed, pack_rows, unpack_row
+from tondo.features.system.clock import Clock
 
 
 class MemoryLog:

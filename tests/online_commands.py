@@ -10,9 +10,9 @@ from tondo.app.data.service.online import get_online, materialize
 from tondo.app.diagnostics.service.doctor import examine
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
+from tondo.features.batch.view_test import events_table
 from tondo.features.offline.lake import source_table
 from tondo.features.testing import ManualClock
-from tondo.features.view_test import events_table
 
 
 def installation(home: Path, **variables: str) -> Platform:

@@ -20,17 +20,17 @@ from tondo.features import (
 )
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import HOUR, SECOND
 from tondo.features.errors import DamagedData, Unavailable
-from tondo.features.library import Library
 from tondo.features.online import Served
 from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Found, Head, Version
-from tondo.features.plan import ServicePlan, resolve
 from tondo.features.testing import ManualClock
-from tondo.features.view_test import events_table
 
 CUT = 1_000 * HOUR
 LIFE = 60 * SECOND

@@ -11,14 +11,14 @@ from collections.abc import Callable, Mapping, Sequence
 from fractions import Fraction
 from typing import Any
 
-from tondo.features.aggregations import COUNTS, Aggregation
 from tondo.features.algebra.hyperloglog import place_of
+from tondo.features.definitions.plan import RequestPlan, ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import ValueStateError
+from tondo.features.language.aggregations import COUNTS, Aggregation
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import read_features
-from tondo.features.plan import RequestPlan, ServicePlan, ViewPlan
-from tondo.features.sources import Source
-from tondo.features.windows import hop_of, window_start
+from tondo.features.values.windows import hop_of, window_start
 
 Row = Mapping[str, Any]
 Answer = tuple[Any, str]

@@ -6,13 +6,13 @@ from pathlib import Path
 from typing import Any
 
 from tondo.features import Entity, FeatureView, Source, col, count, last, mean
-from tondo.features.keys import key_bytes
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import OnlineStore, Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.processor import StreamProcessor
+from tondo.features.values.keys import key_bytes
 
 OUTCOMES = ("read", "accepted", "malformed", "duplicates")
 

@@ -127,8 +127,8 @@ def orders_in_lake(platform: Installation, customer: str) -> Counter[str]:
 
 def orders_in_log(platform: Installation, customer: str) -> Counter[str]:
     """How often each order of a customer is in the event log."""
-    from tondo.features.clock import SystemClock
     from tondo.features.stream.embedded import EmbeddedLog
+    from tondo.features.system.clock import SystemClock
 
     log, rows, offset = EmbeddedLog(platform.home / "log/orders", 1, SystemClock()), [], 0
     while events := log.read(0, offset, 10_000):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.servers.faulty_storage import faulty_storage
 from tests.servers.storage import StorageServer
-from tondo.features.storage import Storage
+from tondo.features.system.storage import Storage
 from tondo.training.stored import NearCopies, StoredFolders
 
 

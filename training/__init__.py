@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.lazy import names_of
+from tondo.features.system.lazy import names_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from numbers import Real
 from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin, get_type_hints
 
-from tondo.features.checks import set_fields
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Expr
+from tondo.features.values.checks import set_fields
 
 _STEP_TYPES = ("Dataset", "Evaluation", "FittedModel", "Package", "RunContext")
 """Types in the signatures of steps, which are too slow to import for a definition."""

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Protocol
 
 from tondo.features.errors import BadInput, DamagedData, NotFound, Unavailable
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.package.digest import files_of, tree_digest
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")

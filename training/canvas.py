@@ -8,14 +8,14 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.checks import checked_duration, set_fields
-from tondo.features.creations import record
+from tondo.features.definitions.creations import record
+from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, as_duration
 from tondo.features.errors import DefinitionError
-from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import Expr, col, micros
-from tondo.features.naming import did_you_mean
-from tondo.features.sources import Source
+from tondo.features.values.checks import checked_duration, set_fields
+from tondo.features.values.naming import did_you_mean
 from tondo.training.argument_types import check_fields
 from tondo.training.kinds import KINDS, Kind, kind_of
 from tondo.training.splits import ENDS, Split

@@ -8,11 +8,11 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pyarrow as pa
 
+from tondo.features.definitions.fingerprint import covers
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, TondoError, Unavailable
-from tondo.features.fingerprint import covers
-from tondo.features.naming import did_you_mean
-from tondo.features.number_text import score_text
-from tondo.features.plan import ServicePlan
+from tondo.features.values.naming import did_you_mean
+from tondo.features.values.number_text import score_text
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, label_values

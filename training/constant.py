@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 import numpy.typing as npt
 
-from tondo.features.number_text import score_text
+from tondo.features.values.number_text import score_text
 from tondo.training.canvas import CanvasModel, Gates
 from tondo.training.dataset import Dataset, Split
 from tondo.training.metrics import Outcomes, levels

@@ -13,10 +13,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.splits import rows_of
-from tondo.features.plan import ServicePlan
+from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.package import MatrixColumn, Package, compile_table, matrix_columns
 from tondo.training.package.answer import PROBABILITY, Answer

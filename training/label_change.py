@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.definitions.facts import ARRIVED
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.facts import ARRIVED
 from tondo.features.offline.training_set import load_training_set
 from tondo.training.learned_rows import identities, identity_columns
 from tondo.training.spine import LABEL

@@ -9,10 +9,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import Lake
-from tondo.features.plan import ServicePlan
+from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, split_rows
 from tondo.training.package.columns import output_types

@@ -16,8 +16,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from tondo.features.definitions.facts import ARRIVED
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import micros
 from tondo.features.offline.splits import EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet, load_training_set

@@ -8,8 +8,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col
-from tondo.features.plan import ServicePlan
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import MatrixColumn, computed, narrowed, output_types
 

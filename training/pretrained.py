@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tondo.features.errors import BadInput
-from tondo.features.extras import install_hint
+from tondo.features.system.extras import install_hint
 from tondo.training.package.reasons import reason
 
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from tondo.features.number_text import score_text
+from tondo.features.values.number_text import score_text
 from tondo.training.canvas import Gates
 from tondo.training.metrics import RISING
 

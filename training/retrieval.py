@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.errors import BadInput
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.package import Package, Runtime

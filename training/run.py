@@ -12,9 +12,9 @@ from pathlib import Path
 import numpy as np
 import orjson
 
-from tondo.features.clock import Clock
-from tondo.features.extras import install_hint
-from tondo.features.plan import ServicePlan
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.system.clock import Clock
+from tondo.features.system.extras import install_hint
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.caching.keys import digest_of, frame_digest
 from tondo.training.calibration import calibration_remarks

@@ -11,16 +11,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.view import counting, event_ids
-from tondo.features.dtypes import from_arrow
+from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
-from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import Expr
 from tondo.features.language.units import Units
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.events import EventTable, LakeEvents, events_of
 from tondo.features.offline.lake import Lake
-from tondo.features.plan import ServicePlan
-from tondo.features.sources import Source
+from tondo.features.values.dtypes import from_arrow
+from tondo.features.values.naming import did_you_mean
 from tondo.training.canvas import CanvasModel
 from tondo.training.package.columns import computed
 

@@ -7,11 +7,11 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any, ClassVar
 
-from tondo.features.checks import checked_duration, lacks_unit, set_fields
 from tondo.features.durations import as_duration, is_duration
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import micros
 from tondo.features.offline.splits import PARTS, EntitySplit, entity_splits
+from tondo.features.values.checks import checked_duration, lacks_unit, set_fields
 from tondo.training.argument_types import check_fields
 
 Moment = datetime | int

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.project_folders import import_folders
+from tondo.features.system.project_folders import import_folders
 from tondo.training import steps
 from tondo.training.caching.cache import Output, StepCache
 from tondo.training.caching.code import Code

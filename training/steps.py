@@ -11,8 +11,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.clock import Clock
-from tondo.features.plan import select_outputs
+from tondo.features.definitions.plan import select_outputs
+from tondo.features.system.clock import Clock
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split, TrainingFrame, make_dataset, write_split
 from tondo.training.elsewhere import IMPORTED

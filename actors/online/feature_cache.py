@@ -16,12 +16,12 @@ from zlib import crc32
 import ray
 
 from tondo.actors.detached import NAMESPACE, detached
-from tondo.features.clock import Clock
-from tondo.features.deadline import ENDLESS, current_deadline
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.store import EntityKey, Found, OnlineReads, Version
 from tondo.features.online.tiers import Breaker
+from tondo.features.system.clock import Clock
+from tondo.features.system.deadline import ENDLESS, current_deadline
 from tondo.serving.capacity.node_pools import FOR_SERVING
 
 _CONCURRENCY = 32

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, TondoError, Unavailable
-from tondo.features.sources import Source
 
 if TYPE_CHECKING:
     from tondo.features.stream.topics.feed import TopicFeed

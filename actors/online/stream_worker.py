@@ -24,13 +24,13 @@ from ray.util import metrics
 from tondo.actors.detached import detached, on_node
 from tondo.actors.online.feeding import OpenFeed, one_line
 from tondo.actors.online.topic_copier import CopierClient
-from tondo.features.clock import Clock, SystemClock
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.store import Version
 from tondo.features.stream.landing import ALLOCATIONS, BLOCK
 from tondo.features.stream.pace import SETTLING, Pace
 from tondo.features.stream.screen import OUTCOMES
+from tondo.features.system.clock import Clock, SystemClock
 
 if TYPE_CHECKING:
     from tondo.features.stream.processor import StreamProcessor

@@ -12,8 +12,8 @@ from ray.exceptions import GetTimeoutError, RayActorError, RayTaskError
 
 from tondo.actors.detached import on_node
 from tondo.actors.online.feeding import Feeding, OpenFeed
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, TondoError, Unavailable
-from tondo.features.sources import Source
 from tondo.features.stream.landing import ALLOCATIONS
 
 _PATIENCE_S = 20.0

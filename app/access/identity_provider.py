@@ -13,8 +13,8 @@ from jwt import PyJWK, PyJWKSet, PyJWTError
 from tondo.app.access.json_requests import ask
 from tondo.app.access.private_urls import is_private
 from tondo.app.errors import Unavailable
-from tondo.features.clock import Clock
 from tondo.features.durations import MINUTE, SECOND
+from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
 SIGNATURES = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512")

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
-from tondo.features.clock import Clock
-from tondo.features.naming import did_you_mean
+from tondo.features.system.clock import Clock
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.access import KINDS
 from tondo.serving.web.project_keys import project_of_key, stored_patterns
 

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from tondo.app.access.identity_provider import TokenCheck
 from tondo.app.errors import NotFound
-from tondo.features.clock import Clock
+from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
 _LONGEST = 256

@@ -24,8 +24,8 @@ from tondo.app.diagnostics.service.status import API
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import beside
-from tondo.features.clock import Clock
-from tondo.features.ray_internals import listen_on_own_address
+from tondo.features.system.clock import Clock
+from tondo.features.system.ray_internals import listen_on_own_address
 
 _INTERVAL_S = 30.0
 """Ray takes 0.4 s of CPU time to write its metrics."""

@@ -23,7 +23,7 @@ from tondo.app.installation.audit_log.entries import REFUSED, outcome_of, reason
 from tondo.app.installation.audit_log.record import is_recorded
 from tondo.app.operations.permissions import without_names
 from tondo.app.operations.subjects import SUBJECTS
-from tondo.features.boundary import WrappedError
+from tondo.features.system.boundary import WrappedError
 from tondo.serving.errors import TooLarge, Unauthorized, WrongMethod
 from tondo.serving.refusals import Refusal
 from tondo.serving.web.problem import PROBLEM_JSON, headers_of, message_of, problem_of, status_of

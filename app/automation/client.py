@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import Calls
 from tondo.app.client.results import Result
-from tondo.features.lazy import lazy_module
+from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.automation import operations

@@ -13,7 +13,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
 from tondo.app.operations.permissions import Data
 from tondo.app.times import read_span, written
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 
 class Backfill(BaseModel):

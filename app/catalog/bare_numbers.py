@@ -8,9 +8,9 @@ from typing import Any
 
 from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
-from tondo.features.checks import how_to_write, is_round_in_another_unit, lacks_unit
 from tondo.features.durations import MILLISECOND, is_duration
-from tondo.features.yaml_text import Unquoted
+from tondo.features.values.checks import how_to_write, is_round_in_another_unit, lacks_unit
+from tondo.features.values.yaml_text import Unquoted
 
 _DURATION = re.compile(r"[0-9]+(µs|ms|s|min|h|d)")
 _TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}T.*Z")

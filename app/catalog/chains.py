@@ -9,7 +9,7 @@ from tondo.app.catalog.served_models import projects_in, served_models
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.errors import DefinitionError
 from tondo.features.durations import MILLISECOND
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.policy import ServingPolicy
 
 

@@ -16,7 +16,7 @@ from types import MappingProxyType
 from typing import Any
 
 from tondo.app.errors import BadInput
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 Facts = Mapping[str, Any]
 """Values by name. A ``defaultdict`` accepts every name, another mapping only those that it has."""

@@ -8,17 +8,16 @@ from typing import TypeVar
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource, of_definition
 from tondo.app.errors import Conflict
-from tondo.features.definitions import (
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import (
     Definition,
-    Entity,
     FeatureService,
     FeatureView,
     RequestView,
     ServiceMember,
-    Source,
     ViewRole,
 )
-from tondo.features.library import Library
 
 Part = TypeVar("Part", Entity, Source, FeatureView, RequestView)
 

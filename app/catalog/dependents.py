@@ -11,7 +11,8 @@ from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.catalog.selecting import is_pattern
 from tondo.app.catalog.served_models import falls_back_on
 from tondo.app.catalog.specs import DRIFT
-from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 
 
 def dependents_of(resource: Resource, others: Iterable[Resource]) -> list[str]:

@@ -11,11 +11,12 @@ from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.feature_text import written
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.specs import readable_spec
-from tondo.features.aggregations import Aggregation
-from tondo.features.definitions import Definition, FeatureService, FeatureView, Source, ViewRole
+from tondo.features.definitions.serial import to_data
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import Definition, FeatureService, FeatureView, ViewRole
 from tondo.features.durations import duration
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr
-from tondo.features.serial import to_data
 
 _DURATIONS = frozenset({"hop", "keep", "lag", "lateness", "max_staleness", "ttl"})
 _DERIVED = frozenset({"name", "keys", "types", "joined"})

@@ -9,7 +9,7 @@ from typing import Any
 from tondo.app.catalog.deployment_status import Candidate
 from tondo.app.catalog.resources import Condition, Resource, Status, Stored
 from tondo.app.catalog.specs import DeploymentSpec, ExperimentSpec
-from tondo.features.fingerprint import fingerprint_of
+from tondo.features.definitions.fingerprint import fingerprint_of
 
 WAITING, REFUSED, RUNNING, STOPPED = "Waiting", "Refused", "Running", "Stopped"
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tondo.features.aggregations import Aggregation
 from tondo.features.durations import duration
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import (
     SYMBOLS,
     Call,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.errors import BadInput
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 KINDS = (
     "Chain",

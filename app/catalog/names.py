@@ -34,17 +34,11 @@ from tondo.app.catalog.selecting import is_pattern
 from tondo.app.catalog.specs import DRIFT
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput, DefinitionError, NotFound
-from tondo.features.definitions import (
-    Entity,
-    FeatureService,
-    FeatureView,
-    RequestView,
-    Source,
-    ViewRole,
-)
+from tondo.features.definitions.serial import to_data
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
 from tondo.features.language.derivation import read_features, renamed_refs
-from tondo.features.naming import did_you_mean, short_name
-from tondo.features.serial import to_data
+from tondo.features.values.naming import did_you_mean, short_name
 
 __all__ = [
     "MODEL",

@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterator
 from typing import Any
 
 from tondo.app.catalog.resources import Resource
-from tondo.features.definitions import FeatureService, FeatureView, ViewRole
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureService, FeatureView, ViewRole
 from tondo.features.stream.topics.place import addresses
 
 

@@ -16,18 +16,12 @@ from tondo.app.catalog.specs import SPECS, checked_spec, readable_spec, wrong_fi
 from tondo.app.catalog.yaml_places import Document, read_documents
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.row_values import without_row_values
-from tondo.features.definitions import (
-    Definition,
-    Entity,
-    FeatureService,
-    FeatureView,
-    RequestView,
-    Source,
-)
-from tondo.features.fingerprint import fingerprint_of, meaning
-from tondo.features.naming import did_you_mean
-from tondo.features.serial import canonical, from_data, to_data
-from tondo.features.yaml_text import as_written, typed
+from tondo.features.definitions.fingerprint import fingerprint_of, meaning
+from tondo.features.definitions.serial import canonical, from_data, to_data
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import Definition, FeatureService, FeatureView, RequestView
+from tondo.features.values.naming import did_you_mean
+from tondo.features.values.yaml_text import as_written, typed
 
 API_VERSION = "tondo/v1"
 DEFINITIONS: Mapping[str, type] = {

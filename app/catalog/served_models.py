@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterable, Mapping
 from tondo.app.catalog.resources import Resource, Stored
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.errors import NotFound, TondoError
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import MILLISECOND
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
-from tondo.features.plan import ServicePlan, resolve
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.policy import ServingPolicy
 
 

@@ -30,8 +30,8 @@ from tondo.app.catalog.version_facts import CHOICES, example_facts, names_in
 from tondo.app.errors import BadInput
 from tondo.app.times import read_length, read_moment, written
 from tondo.features.durations import DAY, days, duration, hours, minutes
-from tondo.features.naming import did_you_mean
-from tondo.features.yaml_text import Unquoted, as_json
+from tondo.features.values.naming import did_you_mean
+from tondo.features.values.yaml_text import Unquoted, as_json
 from tondo.serving.capacity.dedicated_replicas import may_be_apart
 from tondo.training.gallery import read_reference
 

@@ -17,8 +17,8 @@ from tondo.app.catalog.documents import resource_data, resource_from, status_dat
 from tondo.app.catalog.event_chain import CONTENT, Verified, append, digest, upgrade, verify
 from tondo.app.catalog.resources import Resource, Status, Stored, is_same_elsewhere
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
-from tondo.features.clock import Clock
-from tondo.features.naming import did_you_mean
+from tondo.features.system.clock import Clock
+from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery.database import (
     NO_LIMIT,
     Connection,

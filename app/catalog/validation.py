@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from tondo.features.yaml_text import Unquoted, typed
+from tondo.features.values.yaml_text import Unquoted, typed
 
 FieldPath = tuple[str | int, ...]
 Model = TypeVar("Model", bound=BaseModel)

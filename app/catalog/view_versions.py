@@ -16,9 +16,9 @@ from tondo.app.catalog.experiment_status import course_of, has_stopped
 from tondo.app.catalog.resources import Resource, Stored
 from tondo.app.catalog.store import Catalog
 from tondo.app.errors import NotFound
-from tondo.features.definitions import FeatureService, FeatureView, RequestView
-from tondo.features.library import Library
-from tondo.features.sources import Source
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
 from tondo.training.gallery import Gallery, ModelVersion, having
 
 Readers = Mapping[str, Sequence[str]]

@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.resources import Resource
-from tondo.features.naming import short_name
+from tondo.features.values.naming import short_name
 
 
 class Visibility:

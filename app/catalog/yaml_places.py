@@ -9,7 +9,7 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.features.yaml_text import Loader
+from tondo.features.values.yaml_text import Loader
 
 
 @dataclass(frozen=True, slots=True)

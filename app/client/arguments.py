@@ -13,9 +13,9 @@ from uuid import UUID
 from tondo.app.errors import BadInput
 from tondo.app.times import check_microseconds
 from tondo.app.times import written as written_time
-from tondo.features.checks import how_to_write, lacks_unit
 from tondo.features.durations import MILLISECOND, is_duration
 from tondo.features.language.expressions import micros
+from tondo.features.values.checks import how_to_write, lacks_unit
 
 Moment = datetime | str | int
 """A time: a datetime with its zone, RFC 3339 text, or UTC µs."""

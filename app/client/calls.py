@@ -11,12 +11,12 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.results import Result
-from tondo.features.boundary import boundary
-from tondo.features.progress import Advance, no_progress
+from tondo.features.system.boundary import boundary
+from tondo.features.system.progress import Advance, no_progress
 
 if TYPE_CHECKING:
     from tondo.app.operations.declaring import Operation
-    from tondo.features.definitions import FeatureView
+    from tondo.features.definitions.views import FeatureView
 
 
 def with_warnings(plan: Mapping[str, Any], warnings: Sequence[str]) -> dict[str, Any]:

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.http import problem
-from tondo.features.progress import Advance
 from tondo.features.reading.files import data_files, is_partition
+from tondo.features.system.progress import Advance
 
 if TYPE_CHECKING:
     import httpx

@@ -26,7 +26,7 @@ from tondo.app.installation.home import Home
 from tondo.app.installation.jobs.ray_jobs import chosen_id
 from tondo.app.installation.jobs.submitters import Submitter, job_token
 from tondo.app.projects.service.loading.paths import model_files
-from tondo.features.progress import Advance, no_progress
+from tondo.features.system.progress import Advance, no_progress
 from tondo.serving.errors import Forbidden
 
 if TYPE_CHECKING:

@@ -20,14 +20,14 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.projects.service import applying
 from tondo.app.terminal.progress import progress
-from tondo.features.frozen import ByValue
-from tondo.features.progress import Advance, no_progress
+from tondo.features.system.progress import Advance, no_progress
+from tondo.features.values.frozen import ByValue
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
     from tondo.app.operations.declaring import Operation
     from tondo.app.runs.service.request import RunRequest
-    from tondo.features.definitions import FeatureView
+    from tondo.features.definitions.views import FeatureView
     from tondo.features.offline.training_set import TrainingSet
 
 

@@ -12,7 +12,7 @@ from tondo.app.errors import Usage
 from tondo.app.installation.compose import open_platform
 from tondo.app.installation.current_project import project_here
 from tondo.app.installation.jobs.submitters import current_submitter
-from tondo.features.boundary import boundary
+from tondo.features.system.boundary import boundary
 
 if TYPE_CHECKING:
     from tondo.app.client.remote import Remote

@@ -32,10 +32,10 @@ from tondo.app.projects.service.sending import packed
 from tondo.app.runs.service.request import job_of
 from tondo.app.terminal.progress import progress
 from tondo.features.offline.outputs import check_output
-from tondo.features.progress import Advance, no_progress
+from tondo.features.system.progress import Advance, no_progress
 
 if TYPE_CHECKING:
-    from tondo.features.definitions import FeatureView
+    from tondo.features.definitions.views import FeatureView
 
 _log = logging.getLogger("tondo.connection")
 _WAIT_S = 30

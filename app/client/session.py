@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from tondo.app.client.remote import Remote
     from tondo.app.installation.compose import Platform
     from tondo.app.installation.jobs.submitters import Submitter
-    from tondo.features.library import Library
+    from tondo.features.definitions.library import Library
 
 
 @dataclass(slots=True)

@@ -11,12 +11,13 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.source_changes import reinterpretations
 from tondo.app.control.warnings.topics import topic_warnings
 from tondo.app.installation.table_size import TableSize
-from tondo.features.definitions import Entity, FeatureView, Source
+from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
-from tondo.features.expecting import Expect
-from tondo.features.frozen import structure
-from tondo.features.library import Library
-from tondo.features.windows import hop_of
+from tondo.features.values.frozen import structure
+from tondo.features.values.windows import hop_of
 
 _READING = ("times", "dates", "decimal", "encoding", "sheet", "units", "read_as")
 

@@ -29,7 +29,7 @@ from tondo.app.deployments.policy.checks import (
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.table_size import TableSize
 from tondo.app.quotas.policy.resources import check_limits, check_tiers, over
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library
 
 
 @dataclass(frozen=True, slots=True)

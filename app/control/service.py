@@ -34,7 +34,7 @@ from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.table_size import TableSize
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, WATCHING
 from tondo.app.quotas.policy.resources import check_tiers
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data
 
 Data = dict[str, Any]

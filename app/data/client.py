@@ -24,7 +24,7 @@ from tondo.app.client.calls import Calls
 from tondo.app.client.results import Listing, Result, has_notes
 from tondo.app.data.service.load_remarks import rejection_remarks
 from tondo.app.errors import BadInput
-from tondo.features.lazy import lazy_module
+from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     import pyarrow as pa

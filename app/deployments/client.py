@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.client.arguments import json_row
 from tondo.app.client.calls import Calls
 from tondo.app.client.results import Result
-from tondo.features.lazy import lazy_module
+from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.deployments import operations

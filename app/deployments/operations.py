@@ -28,7 +28,7 @@ from tondo.app.operations.permissions import (
     visible_families,
 )
 from tondo.app.operations.subjects import homes_in
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 
 class Order(BaseModel):

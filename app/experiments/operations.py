@@ -13,7 +13,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
 from tondo.app.operations.permissions import Data, check_alias_owner, refuse_without
 from tondo.app.times import read_moment
-from tondo.features.progress import no_progress
+from tondo.features.system.progress import no_progress
 
 
 class Decision(BaseModel):

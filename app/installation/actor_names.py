@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
 
 PREDICTIONS = "tondo:predictions"
 EVENTS = "tondo:events"

@@ -17,7 +17,7 @@ import psutil
 from tondo.app.access.keys import write_private
 from tondo.app.errors import DamagedData, Unavailable
 from tondo.app.installation import entry_point
-from tondo.features.ray_internals import mute_warnings, stay_disconnected, unlisted
+from tondo.features.system.ray_internals import mute_warnings, stay_disconnected, unlisted
 
 NAMESPACE = "tondo"
 LOOPBACK_ONLY = {

@@ -35,28 +35,28 @@ from tondo.app.installation.settings import (
     recorded_settings,
 )
 from tondo.app.installation.table_size import TableSize
-from tondo.features.clock import Clock, SystemClock
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import Conflict, DamagedData, Unavailable
-from tondo.features.library import Library
 from tondo.features.offline.lake_place import LakePlace, former_places
-from tondo.features.sources import Source
+from tondo.features.system.clock import Clock, SystemClock
 from tondo.serving.models.desired import load_state, save_state
 from tondo.training.gallery.database_file import SqliteFile
 
 if TYPE_CHECKING:
-    from tondo.features.definitions import FeatureView
+    from tondo.features.definitions.views import FeatureView
     from tondo.features.offline.iceberg.publishing import Publisher
     from tondo.features.offline.upkeep import KeptLake
     from tondo.features.online.cassandra import Database
     from tondo.features.online.redis import RedisTier
     from tondo.features.online.store import OnlineReads, OnlineStore
-    from tondo.features.storage import Storage
     from tondo.features.stream.kafka import Access
     from tondo.features.stream.log import EventLog
     from tondo.features.stream.snapshots import Snapshots
     from tondo.features.stream.topics.place import TopicPlace
     from tondo.features.stream.topics.reader import TopicReader
+    from tondo.features.system.storage import Storage
     from tondo.serving.tracing.tracer import Traces
     from tondo.training.artifacts import ArtifactStore
     from tondo.training.gallery import Gallery
@@ -308,7 +308,7 @@ class Platform:
 
     def _storage(self, folder: Path) -> Storage:
         """The place on the object storage that corresponds to a folder of the home."""
-        from tondo.features.storage import open_storage
+        from tondo.features.system.storage import open_storage
 
         root = open_storage(self.settings.storage.url)
         return root.at(folder.relative_to(self.home.root).as_posix())
@@ -524,7 +524,7 @@ def _check_log(folder: Path, settings: StreamSettings) -> None:
     Raises Conflict if the stream was in another log before: in the new one its workers would skip
     as many events as they had read, and treat them as already written to the table.
     """
-    from tondo.features.files import fixed
+    from tondo.features.system.files import fixed
 
     is_embedded = settings.log == "embedded"
     log = "embedded" if is_embedded else f"{settings.log}, {settings.log_prefix}{folder.name}"

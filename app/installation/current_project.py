@@ -8,8 +8,8 @@ from pathlib import Path
 import yaml
 
 from tondo.app.installation.settings import PROJECT_VARIABLE
-from tondo.features.project_folders import PROJECT_FILES
-from tondo.features.yaml_text import Loader
+from tondo.features.system.project_folders import PROJECT_FILES
+from tondo.features.values.yaml_text import Loader
 
 
 def project_here(folder: Path | None = None) -> str:

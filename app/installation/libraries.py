@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import Settings
-from tondo.features.extras import EXTRAS, how_to_install, is_missing
+from tondo.features.system.extras import EXTRAS, how_to_install, is_missing
 
 _CLIENTS = {
     "cassandra": "cassandra",

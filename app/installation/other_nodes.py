@@ -21,7 +21,7 @@ from tondo.app.access.keys import locked, write_private
 from tondo.app.errors import Conflict
 from tondo.app.installation.disks import is_shared
 from tondo.app.installation.home import Home
-from tondo.features.ray_internals import SharedValues, is_selected
+from tondo.features.system.ray_internals import SharedValues, is_selected
 
 _SHARED = SharedValues(b"tondo")
 _CLUSTER, _LATEST = "cluster", "latest"

@@ -11,7 +11,7 @@ from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.resources import Stored
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 REQUEST_FILE = "asked.json"
 """The file in a run's folder that has its request."""

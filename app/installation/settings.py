@@ -29,8 +29,8 @@ from tondo.app.access.private_urls import LOOPBACK, is_private
 from tondo.app.catalog.validation import misread_values, validated
 from tondo.app.errors import SettingsError
 from tondo.app.installation.disks import is_shared
-from tondo.features.naming import did_you_mean
-from tondo.features.yaml_text import read_yaml_text
+from tondo.features.values.naming import did_you_mean
+from tondo.features.values.yaml_text import read_yaml_text
 
 _log = logging.getLogger("tondo.settings")
 CONFIGS = Path(__file__).resolve().parents[2] / "configs"

@@ -14,8 +14,8 @@ from tondo.app.catalog.namespaces import candidates, prefix_for, prefix_of, with
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
+from tondo.features.definitions.sources import DEAD_LETTERS
 from tondo.features.offline.lake import MARK
-from tondo.features.sources import DEAD_LETTERS
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 
 _KINDS = ("Chain", "ModelFamily", "Project", "Source")

@@ -9,7 +9,7 @@ from tondo.app.client.arguments import Length, length_text
 from tondo.app.client.calls import Calls
 from tondo.app.client.results import Listing, Result, has_notes
 from tondo.app.terminal.output import note
-from tondo.features.lazy import lazy_module
+from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.keys import operations

@@ -16,7 +16,7 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.subjects import SLASH
 from tondo.app.times import read_duration
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.project_keys import project_of_key
 
 

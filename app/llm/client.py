@@ -9,7 +9,7 @@ from tondo.app.client.calls import Calls
 from tondo.app.client.results import Listing, Result
 from tondo.app.errors import BadInput
 from tondo.features.durations import as_duration, is_duration
-from tondo.features.lazy import lazy_module
+from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.llm import operations

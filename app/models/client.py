@@ -20,7 +20,7 @@ from tondo.app.client.calls import Calls
 from tondo.app.client.results import Listing, Result
 from tondo.app.errors import BadInput
 from tondo.app.models.service.given_model import model_file
-from tondo.features.lazy import lazy_module
+from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     import pyarrow as pa

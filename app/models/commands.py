@@ -30,7 +30,7 @@ from tondo.app.terminal.output import (
 from tondo.app.terminal.progress import progress
 from tondo.app.terminal.shared_options import reads_files
 from tondo.app.times import read_moment, written
-from tondo.features.number_text import score_text
+from tondo.features.values.number_text import score_text
 
 app = typer.Typer(help="Manage model versions and their aliases.", no_args_is_help=True)
 

@@ -28,7 +28,7 @@ from tondo.app.operations.subjects import families_in
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.sent_code import project_in, refuse_code
 from tondo.app.times import read_as_of, read_duration, read_moment
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.training.evaluation_page import Costs
 from tondo.training.gallery import ModelVersion
 from tondo.training.trainers.estimators.pickled import is_pickle

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from tondo.app.client.arguments import Length, Moment, length_text, time_text
 from tondo.app.client.calls import Calls
 from tondo.app.client.results import Listing, Result
-from tondo.features.lazy import lazy_module
+from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.monitoring import operations

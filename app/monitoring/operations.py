@@ -17,7 +17,7 @@ from tondo.app.operations.permissions import Data, seen, visible
 from tondo.app.operations.requests import Until, end_of
 from tondo.app.operations.subjects import families_in
 from tondo.app.times import read_duration, read_moment
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 
 class Quality(BaseModel):

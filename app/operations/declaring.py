@@ -33,7 +33,7 @@ from tondo.app.operations.permissions import forbidden, of_caller, refuse_withou
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.starting_runs import check_on_record
 from tondo.app.operations.subjects import SLASH, SUBJECTS, called
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.serving.web.problem import status_of
 
 interface: ContextVar[str] = ContextVar("tondo_interface", default="")

@@ -28,7 +28,7 @@ from tondo.app.installation.jobs.files import write_error, write_progress, write
 from tondo.app.installation.jobs.submitters import submitter_for, variables_for
 from tondo.app.installation.jobs.work import REQUEST, Desk, file_place
 from tondo.app.operations.declaring import ROWS, NewFile, Operation, checked, is_body, sent_files
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 _PAUSE_S = 0.2
 """Progress is written no more often."""

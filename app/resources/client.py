@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from tondo.app.client.calls import Calls
 from tondo.app.client.results import Listing, Result, has_notes
 from tondo.app.terminal.output import note
-from tondo.features.lazy import lazy_module
+from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.resources import operations

@@ -15,8 +15,8 @@ from tondo.app.client.results import Listing, Result
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.current_project import project_here
 from tondo.app.terminal.progress import progress
-from tondo.features.lazy import lazy_module
-from tondo.features.progress import Advance, no_progress
+from tondo.features.system.lazy import lazy_module
+from tondo.features.system.progress import Advance, no_progress
 
 if TYPE_CHECKING:
     from tondo.app.runs import operations

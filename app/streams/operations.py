@@ -7,7 +7,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
 from tondo.app.operations.permissions import Data
 from tondo.app.streams.service import topics
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 
 @operation("POST", "/sources/{source}/replay", Role.DEVELOPER, noted="Source")

@@ -8,7 +8,7 @@ from tondo.app.errors import NotFound
 from tondo.app.operations.declaring import Scope
 from tondo.app.operations.permissions import Data, visible
 from tondo.app.streams.service.overview import dead_letters, streams
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
 
 routes = Routes("Observations")
 

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import orjson
 import typer
 
-from tondo.features.number_text import score_text
+from tondo.features.values.number_text import score_text
 
 _MOST_DRAWN = 1_000
 """Longer tables are printed as plain lines, since rich takes seconds to measure them."""

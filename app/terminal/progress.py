@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from tondo.app.terminal.output import visible
-from tondo.features.progress import Advance, no_progress
+from tondo.features.system.progress import Advance, no_progress
 
 _QUIET_S, _QUIET_SHARE = 10.0, 0.05
 """Lines about one step of a log are so far apart: longer, the longer the step has taken."""

@@ -17,16 +17,15 @@ from tondo.examples.bench.report import Json, checked_size, report
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import SECOND
-from tondo.features.keys import key_bytes
-from tondo.features.library import Library
 from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Found, OnlineReads, Version
 from tondo.features.online.tiers import CachedReads, MemoryTier, shared_life
-from tondo.features.plan import resolve
 from tondo.features.testing import ManualClock
+from tondo.features.values.keys import key_bytes
 
 SEED = 11
 ENTITIES, EXPONENT = 50_000, 1.1

@@ -22,8 +22,9 @@ from tondo.examples.bench.report import Json, measured
 from tondo.examples.demo.stage import PROJECT, SOURCES
 from tondo.examples.flights.prepare import write_sources
 from tondo.features.batch.join import join_in_memory
-from tondo.features.dtypes import as_dtype
-from tondo.features.plan import ServicePlan, resolve
+from tondo.features.definitions.library import resolve
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.values.dtypes import as_dtype
 
 _REFS = (
     "carrier_delay:*,origin_congestion:*,route_delay:*,tail_history:last_delay,"

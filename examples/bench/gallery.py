@@ -29,7 +29,7 @@ from tondo.app.installation.compose import Platform
 from tondo.examples.bench.deployed import switching
 from tondo.examples.bench.processes import finished
 from tondo.examples.bench.report import Json, checked_size, measured, report
-from tondo.features.clock import SystemClock
+from tondo.features.system.clock import SystemClock
 from tondo.serving.models.desired import DesiredState
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.gallery import (

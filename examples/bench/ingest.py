@@ -23,12 +23,12 @@ import pyarrow.parquet as pq
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json, checked_size, in_new_process, measured, report
 from tondo.features import Source
-from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import Screen, ingest
 from tondo.features.reading.files import data_files
 from tondo.features.reading.piece import PIECE_ROWS
 from tondo.features.reading.table import TypedRows
+from tondo.features.system.clock import SystemClock
 
 SEED = 2013
 ROWS, MILLION = 10_000_000, 1_000_000

@@ -30,13 +30,13 @@ from tondo.examples.bench.report import (
 from tondo.examples.bench.stream import RATE, Joined, Worker
 from tondo.examples.bench.synthetic_payments import SEED, SOURCE, VIEW, Payments
 from tondo.features import Entity, FeatureView, Library, Source, col, last, resolve
-from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog
+from tondo.features.system.clock import SystemClock
 
 EVENTS = 2_000_000
 _STREAMED, _ENTITIES = 10, 1_000

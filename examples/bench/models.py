@@ -26,8 +26,8 @@ from tondo.examples.bench.arms.replica import NoExporter
 from tondo.examples.bench.report import Json, checked_size, in_new_process, report, resident_bytes
 from tondo.examples.bench.synthetic_features import fill, flights_plan, request_rows
 from tondo.examples.bench.synthetic_replicas import write_model
-from tondo.features.clock import SystemClock
 from tondo.features.online.lmdb import LmdbStore
+from tondo.features.system.clock import SystemClock
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.serving.models.slots import ModelSlots

@@ -22,13 +22,13 @@ from tondo.app.installation.settings import OnlineSettings
 from tondo.examples.bench.cpu import cpu_s
 from tondo.examples.bench.report import Json
 from tondo.examples.bench.synthetic_features import fill, head_cells, random_events, request_rows
-from tondo.features.clock import SystemClock
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.materialize import view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Head, OnlineReads, OnlineStore
 from tondo.features.online.tiers import CachedReads
-from tondo.features.plan import ServicePlan
+from tondo.features.system.clock import SystemClock
 
 _ENTITIES, _READS, _REWRITES = 1_000, 5_000, 10
 _RATE, _SECONDS = 200, 10.0

@@ -30,14 +30,14 @@ from tondo.examples.bench.report import Json, checked_size, report
 from tondo.examples.bench.synthetic_features import fifty_plan, fill, flights_plan, request_rows
 from tondo.examples.bench.synthetic_payments import SEED
 from tondo.examples.bench.synthetic_replicas import replica
-from tondo.features.clock import SystemClock
-from tondo.features.keys import key_bytes
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import to_data
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import view_id
 from tondo.features.online.reader import FeatureReader
-from tondo.features.plan import ServicePlan
-from tondo.features.serial import to_data
 from tondo.features.stream.checkpoint import Checkpoint
+from tondo.features.system.clock import SystemClock
+from tondo.features.values.keys import key_bytes
 from tondo.serving.models.desired import DesiredState, save_state
 
 EVENTS = 20_000

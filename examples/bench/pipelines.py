@@ -28,9 +28,9 @@ from tondo.examples.bench.processes import HOST, running
 from tondo.examples.bench.report import Json, checked_size, report
 from tondo.examples.bench.synthetic_replicas import replica
 from tondo.features import FeatureService, Library, RequestView, col, resolve
-from tondo.features.clock import SystemClock
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import MINUTE
-from tondo.features.plan import ServicePlan
+from tondo.features.system.clock import SystemClock
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 from tondo.training import fit_sklearn, steps
 from tondo.training.canvas import CanvasModel, Spine, TimeSplit

@@ -45,7 +45,7 @@ _PARTS: Mapping[str, str] = {
     "ray/util/metrics.py": "metrics",
     "serving/admission/": "admission and deadline",
     "serving/capacity/": "admission and deadline",
-    "features/deadline.py": "admission and deadline",
+    "features/system/deadline.py": "admission and deadline",
     "training/package/columns.py": "matrix",
     "training/package/": "model",
     "serving/inputs/": "read the request",

@@ -7,7 +7,7 @@ import importlib
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 BASELINES = {
     "cache": "the formula for a cache with a time to live",

@@ -28,8 +28,6 @@ from tondo.app.installation.settings import StateSettings
 from tondo.examples.bench import gallery
 from tondo.examples.bench.report import Json, checked_size, in_new_process, measured, report
 from tondo.examples.bench.synthetic_events import SEED, SOURCE, JoinInput, plan_of, write_input
-from tondo.features.child_process import importing_tondo
-from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
@@ -37,7 +35,9 @@ from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.lake_place import LakePlace
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
-from tondo.features.storage import open_storage
+from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.storage import open_storage
 from tondo.training.gallery.sql import SqlGallery
 
 EVENTS = 10_000_000

@@ -35,8 +35,8 @@ from tondo.examples.bench.synthetic_payments import SEED, SOURCE, TOPIC, VIEW, P
 from tondo.examples.bench.synthetic_topic import Messages, PaymentsRegistry, encoders
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.shares import shares
-from tondo.features.clock import SystemClock
-from tondo.features.definitions import FeatureView
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import view_id
@@ -52,7 +52,7 @@ from tondo.features.stream.topics.conversion import Conversion
 from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import History
-from tondo.features.view_test import events_table
+from tondo.features.system.clock import SystemClock
 
 EVENTS = 200_000
 ENTITIES = 1_000

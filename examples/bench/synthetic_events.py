@@ -16,9 +16,9 @@ from tondo.features import mean as mean_
 from tondo.features import min as min_
 from tondo.features import stddev as stddev_
 from tondo.features import sum as sum_
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
-from tondo.features.plan import ServicePlan
 
 SEED = 2013
 COLUMNS = tuple(f"x{i}" for i in range(5))

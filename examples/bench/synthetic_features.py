@@ -19,12 +19,12 @@ from tondo.features import Aggregation, FeatureService, FeatureView, Source, hou
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.shares import shares
-from tondo.features.dtypes import to_arrow
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Cell, Head, OnlineStore, Version
 from tondo.features.online.tail_cells import tail_cells
-from tondo.features.plan import ServicePlan, resolve
+from tondo.features.values.dtypes import to_arrow
 
 _DAYS, _HEAD_HOURS = 8, 6
 _HEARD = 3_600_000_000

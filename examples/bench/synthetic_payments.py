@@ -9,9 +9,9 @@ import numpy as np
 from tondo.features import Entity, FeatureView, Source, col, count, hours, last, mean
 from tondo.features import max as max_
 from tondo.features import sum as sum_
-from tondo.features.clock import Clock
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
+from tondo.features.system.clock import Clock
 
 SEED = 2013
 _HISTORY = 40

@@ -15,10 +15,10 @@ from tondo.app.cluster.service.ports import free_port
 from tondo.app.installation.home import Home
 from tondo.examples.bench.processes import HOST, running
 from tondo.examples.bench.synthetic_features import fill, flights_plan, request_rows
-from tondo.features.clock import SystemClock
-from tondo.features.dtypes import to_arrow
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.online.lmdb import LmdbStore
-from tondo.features.plan import ServicePlan
+from tondo.features.system.clock import SystemClock
+from tondo.features.values.dtypes import to_arrow
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
 from tondo.training.package import (

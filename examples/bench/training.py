@@ -23,7 +23,7 @@ from tondo.app.installation.compose import Platform
 from tondo.examples.bench.report import Json, checked_size, report
 from tondo.examples.bench.training_loops import compare_network, compare_search, compare_slow_search
 from tondo.examples.demo.plain import fit, read_matrices
-from tondo.features.extras import is_missing
+from tondo.features.system.extras import is_missing
 from tondo.training.dataset import Split, write_split
 from tondo.training.trainers.port import Trainer, TrainingJob
 

@@ -13,7 +13,7 @@ from ray.tune import PlacementGroupFactory
 
 from tondo.examples.bench.report import Json
 from tondo.examples.demo.plain import fit, read_matrices
-from tondo.features.clock import SystemClock
+from tondo.features.system.clock import SystemClock
 from tondo.training.dataset import read_split
 from tondo.training.progress import Report, silent
 from tondo.training.trainers.port import FittedModel, TrainingJob

@@ -22,7 +22,8 @@ from tondo.examples.bench.report import (
     measured,
     report,
 )
-from tondo.features import Entity, FeatureView, Library, Source, aggregations, col, days, resolve
+from tondo.features import Entity, FeatureView, Library, Source, col, days, resolve
+from tondo.features.language import aggregations
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local

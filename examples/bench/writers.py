@@ -23,8 +23,8 @@ from tondo.examples.bench.models import SHARE, ManyModels
 from tondo.examples.bench.report import Json, checked_size, measured, report
 from tondo.examples.bench.synthetic_features import flights_plan, request_rows
 from tondo.examples.bench.synthetic_payments import SEED, SOURCE, Payments
-from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake
+from tondo.features.system.clock import SystemClock
 from tondo.serving.prediction_logs.buffer import BufferedLog
 from tondo.serving.prediction_logs.spool import SpoolCommitter, SpoolSink
 

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from tondo.features.lazy import names_of
+from tondo.features.system.lazy import names_of
 
 if TYPE_CHECKING:
     from tondo.examples.demo.report import Report, Step

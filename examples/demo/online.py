@@ -14,7 +14,7 @@ from tondo.examples.demo.replay import first_requests, next_period
 from tondo.examples.demo.report import Result
 from tondo.examples.demo.stage import DEPLOYMENT, FAMILY, SERVICE, Period, Stage, clock_text
 from tondo.examples.demo.traffic import Answer, open_model
-from tondo.features.plan import resolve
+from tondo.features.definitions.library import resolve
 
 _STEADY_S, _POLL_S = 120.0, 0.25
 

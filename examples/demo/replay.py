@@ -31,8 +31,8 @@ from tondo.examples.demo.stage import (
 from tondo.examples.demo.traffic import Answer, Body, Predict, Tally, open_model, tally
 from tondo.examples.flights.replay import Event, Turn, turns
 from tondo.features.durations import HOUR
-from tondo.features.progress import Advance
 from tondo.features.stream.log import EventLog
+from tondo.features.system.progress import Advance
 
 Logs = Mapping[str, EventLog]
 CatchUp = Callable[[Mapping[str, int], int], None]

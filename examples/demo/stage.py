@@ -12,7 +12,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
 from tondo.examples.flights import prepare
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.training.gallery import aliases_of
 
 PROJECT = Path(prepare.__file__).resolve().parent

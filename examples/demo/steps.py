@@ -21,7 +21,7 @@ from tondo.examples.demo.retrain import find_drift, retrain
 from tondo.examples.demo.stage import Stage
 from tondo.examples.demo.starting import restart, start, stop
 from tondo.examples.demo.verification import verify
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 R = TypeVar("R", bound=Result)
 Tell = Callable[[Step], None]

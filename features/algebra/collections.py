@@ -9,10 +9,10 @@ from __future__ import annotations
 import math
 from typing import Any
 
-from tondo.features.aggregations import MAX_DISTINCT, MAX_GROUPS, MAX_HISTOGRAM
 from tondo.features.algebra.bytes import Reader, Writer
 from tondo.features.algebra.kinds import Algebra, Order, Partial, is_nan
 from tondo.features.errors import ValueStateError
+from tondo.features.language.aggregations import MAX_DISTINCT, MAX_GROUPS, MAX_HISTOGRAM
 
 OVER = "over"
 _OCTAVE = 64

@@ -10,7 +10,6 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.aggregations import COUNTS, Aggregation, value_dtype
 from tondo.features.algebra import kinds
 from tondo.features.algebra.bytes import Reader, Writer
 from tondo.features.algebra.collections import Distinct, Grouped, Histogram, Quantiles
@@ -18,11 +17,12 @@ from tondo.features.algebra.exact import Scaled
 from tondo.features.algebra.hyperloglog import HyperLogLog
 from tondo.features.algebra.kinds import Algebra, Order, Partial
 from tondo.features.algebra.lists import packed, unpacker
-from tondo.features.dtypes import DType, as_list, is_list
 from tondo.features.errors import ValueStateError
+from tondo.features.language.aggregations import COUNTS, Aggregation, value_dtype
 from tondo.features.language.compile_columns import ColumnFunction, compile_columns
 from tondo.features.language.types import can_fail, typed
-from tondo.features.windows import hop_of
+from tondo.features.values.dtypes import DType, as_list, is_list
+from tondo.features.values.windows import hop_of
 
 FAILED = object()
 """Marks a value that could not be computed."""

@@ -8,8 +8,8 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.lists import sortable
 from tondo.features.algebra.view import id_codes, joined_ids, typed_columns
-from tondo.features.definitions import FeatureView
-from tondo.features.facts import HELD_SINCE
+from tondo.features.definitions.facts import HELD_SINCE
+from tondo.features.definitions.views import FeatureView
 
 
 def fact_id(view: FeatureView) -> tuple[str, ...]:

@@ -15,7 +15,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType
+from tondo.features.values.dtypes import DType
 
 _SIGN, _REST = np.uint64(1 << 63), np.uint64((1 << 63) - 1)
 _NULL, _NAN = 0, 1

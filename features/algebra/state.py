@@ -28,7 +28,7 @@ from tondo.features.algebra.compiled import FAILED, CompiledAggregation, Group, 
 from tondo.features.algebra.kinds import Algebra, Order, Partial
 from tondo.features.algebra.view import Row
 from tondo.features.errors import DamagedData
-from tondo.features.windows import floor_to, window_start
+from tondo.features.values.windows import floor_to, window_start
 
 FORMAT, HEAD_FORMAT = 1, 2
 """The formats of a tail's cell and of a head's, which stores the latest hop separately."""

@@ -13,7 +13,7 @@ from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.kinds import Algebra, Partial
 from tondo.features.algebra.state import NEVER, OpenCell, newest_of
 from tondo.features.errors import ValueStateError
-from tondo.features.windows import window_start
+from tondo.features.values.windows import window_start
 
 
 class Value(NamedTuple):

@@ -11,14 +11,14 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.aggregations import Aggregation
 from tondo.features.algebra.compiled import Slots, Taken, compile_aggregation, plain, plain_values
 from tondo.features.algebra.kinds import Order
 from tondo.features.algebra.lists import sortable
-from tondo.features.definitions import FeatureView
-from tondo.features.dtypes import as_dtype
-from tondo.features.keys import key_bytes
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
+from tondo.features.language.aggregations import Aggregation
+from tondo.features.values.dtypes import as_dtype
+from tondo.features.values.keys import key_bytes
 
 Times = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]

@@ -9,7 +9,6 @@ from __future__ import annotations
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.aggregations import MAX_DISTINCT
 from tondo.features.algebra.collections import value_text
 from tondo.features.algebra.compiled import plain
 from tondo.features.algebra.hyperloglog import RANKS, REGISTERS, estimates, place_of
@@ -17,6 +16,7 @@ from tondo.features.batch import covering
 from tondo.features.batch.order import by_pair
 from tondo.features.batch.queries import Intervals, Ints
 from tondo.features.batch.sums import Finished
+from tondo.features.language.aggregations import MAX_DISTINCT
 
 _AT_A_TIME = 4_096
 

@@ -13,13 +13,13 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.aggregations import MAX_GROUPS, MAX_HISTOGRAM
 from tondo.features.algebra.collections import bucket_of, middle_of, nearest_rank
 from tondo.features.batch import covering
 from tondo.features.batch.distinct import text_codes
 from tondo.features.batch.order import by_code_and_time, by_pair, run_starts
 from tondo.features.batch.queries import Intervals, Ints, Mask
 from tondo.features.batch.sums import Finished
+from tondo.features.language.aggregations import MAX_GROUPS, MAX_HISTOGRAM
 
 _CELLS = 1 << 20
 """Pairs of a group and a question to expand at a time, or the number of events if that is higher.

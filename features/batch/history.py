@@ -20,7 +20,7 @@ from tondo.features.batch.queries import (
     count_up_to,
     place_within,
 )
-from tondo.features.windows import window_start
+from tondo.features.values.windows import window_start
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,9 +11,9 @@ import pyarrow.compute as pc
 from tondo.features.algebra.view import counting, micros
 from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.kernel import AS_OF, AsOf, derive, features_as_of
-from tondo.features.dtypes import DType, as_dtype, to_arrow
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.errors import BadInput
-from tondo.features.plan import ServicePlan, ViewPlan
+from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
 _ERROR = "__error__"
 

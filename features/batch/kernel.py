@@ -9,7 +9,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.aggregations import Aggregation
 from tondo.features.algebra.compiled import CompiledAggregation
 from tondo.features.algebra.fact_rows import whole_facts
 from tondo.features.algebra.view import ViewAlgebra, counting, micros, typed_columns
@@ -17,12 +16,13 @@ from tondo.features.batch.history import History, Moments
 from tondo.features.batch.queries import Ints, Mask, Questions, entity_codes, numbers_of
 from tondo.features.batch.series import Series
 from tondo.features.batch.sums import Finished
-from tondo.features.dtypes import DType, to_arrow
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.sources import Source
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.derivation import read_features
 from tondo.features.language.expressions import Expr
-from tondo.features.plan import ViewPlan
-from tondo.features.sources import Source
+from tondo.features.values.dtypes import DType, to_arrow
 
 AS_OF = "__as_of"
 """The column with the time for which stored features are computed."""

@@ -9,13 +9,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.aggregations import Aggregation
 from tondo.features.algebra.compiled import CompiledAggregation, Taken
 from tondo.features.batch import covering, distinct, groups, picks
 from tondo.features.batch.history import Covering, History
 from tondo.features.batch.order import resort_runs
 from tondo.features.batch.queries import Intervals, Ints, Mask
 from tondo.features.batch.sums import Finished, Sums, counted
+from tondo.features.language.aggregations import Aggregation
 
 
 class Series:

@@ -25,9 +25,9 @@ from tondo.features.algebra.view import Row, ViewAlgebra, id_codes, micros, orde
 from tondo.features.batch.digits import BITS, Whole, squared, whole_floats, whole_integers
 from tondo.features.batch.order import by_code_and_time, run_starts
 from tondo.features.batch.queries import Ints, Mask
-from tondo.features.keys import key_bytes
-from tondo.features.sources import Source
-from tondo.features.windows import floor_to, window_start
+from tondo.features.definitions.sources import Source
+from tondo.features.values.keys import key_bytes
+from tondo.features.values.windows import floor_to, window_start
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,11 +10,11 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.boundary import is_from_user_code, summary_of
 from tondo.features.errors import BadInput, TondoError
 from tondo.features.frames.columns import FrameColumn, read_column
 from tondo.features.frames.values import is_from, is_nan, python_value
 from tondo.features.reading.names import doubled, is_index
+from tondo.features.system.boundary import is_from_user_code, summary_of
 
 _KINDS_OF_ROWS = "Pass a pandas or Polars frame, an Arrow table, or a list of dictionaries."
 _ROW_FORM = "Write each row as {'column': value}."

@@ -7,7 +7,7 @@ from dataclasses import fields, is_dataclass
 from typing import TYPE_CHECKING, ClassVar
 
 from tondo.features.errors import DefinitionError
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 
 class UnknownAttribute(DefinitionError, AttributeError):

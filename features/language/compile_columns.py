@@ -16,7 +16,6 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, as_dtype, to_arrow
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_row import function_of
 from tondo.features.language.expressions import (
@@ -31,6 +30,7 @@ from tondo.features.language.expressions import (
 from tondo.features.language.scalar_functions import TIME_PARTS
 from tondo.features.language.types import Typed, typed
 from tondo.features.language.zones import local_times
+from tondo.features.values.dtypes import DType, as_dtype, to_arrow
 
 Array = npt.NDArray[Any]
 Mask = npt.NDArray[np.bool_]

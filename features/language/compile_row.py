@@ -10,12 +10,12 @@ import operator
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from tondo.features.dtypes import DType
 from tondo.features.language import scalar_functions as scalar
 from tondo.features.language.expressions import Call, Col, Expr, Lit, QueryTime, Ref
 from tondo.features.language.scalar_functions import cosine, dot
 from tondo.features.language.types import Typed, typed
 from tondo.features.language.zones import local_time
+from tondo.features.values.dtypes import DType
 
 RowFunction = Callable[[Mapping[str, Any], int], Any]
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from tondo.features.dtypes import DType
 from tondo.features.errors import DefinitionError
 from tondo.features.language.expressions import Call, Expr, Ref, uses_query_time
 from tondo.features.language.types import infer
-from tondo.features.naming import did_you_mean
+from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import did_you_mean
 
 DEEPEST, LARGEST = 100, 10_000
 

@@ -10,8 +10,6 @@ from zoneinfo import ZoneInfo
 
 import numpy as np
 
-from tondo.features.checks import check_pandas_timedelta
-from tondo.features.dtypes import DType, dtype_of
 from tondo.features.durations import (
     DurationPower,
     ScaledDuration,
@@ -23,6 +21,8 @@ from tondo.features.durations import (
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.attributes import SuggestsMethods
 from tondo.features.language.zones import check_zone
+from tondo.features.values.checks import check_pandas_timedelta
+from tondo.features.values.dtypes import DType, dtype_of
 
 Scalar = bool | int | float | str | None
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

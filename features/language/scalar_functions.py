@@ -17,9 +17,9 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 
-from tondo.features.dtypes import DType
 from tondo.features.durations import DAY, HOUR, MINUTE, SECOND
 from tondo.features.errors import ValueStateError
+from tondo.features.values.dtypes import DType
 
 Floats = npt.NDArray[np.float64]
 Numbers = Sequence[Any] | npt.NDArray[Any]

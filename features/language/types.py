@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from tondo.features.dtypes import DType
 from tondo.features.errors import DefinitionError, ValueStateError
 from tondo.features.language.expressions import SYMBOLS, Call, Col, Expr, Lit, QueryTime, Ref
 from tondo.features.language.scalar_functions import CASTS, TIME_PARTS
-from tondo.features.naming import did_you_mean
+from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import did_you_mean
 
 NULL = "null"
 NUMBERS = ("int", "float")

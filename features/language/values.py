@@ -8,10 +8,10 @@ from typing import Any
 
 import numpy as np
 
-from tondo.features.dtypes import DType, element_of
 from tondo.features.durations import Duration
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import fits, is_unicode, micros
+from tondo.features.values.dtypes import DType, element_of
 
 
 def checked_value(place: str, value: Any, dtype: DType) -> Any:

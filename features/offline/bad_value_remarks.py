@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from tondo.features.aggregations import Aggregation
 from tondo.features.batch.bad_values import BadValues
-from tondo.features.dtypes import DType
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import read_features
 from tondo.features.language.expressions import Expr
 from tondo.features.language.types import failure_causes, typed
-from tondo.features.plan import ServicePlan, ViewPlan
+from tondo.features.values.dtypes import DType
 
 _MOST_NAMES = 5
 _LIMITS = {

@@ -8,14 +8,14 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.column_periods import column_period_remarks, load_period_remarks
 from tondo.features.offline.lake import Lake, TableInfo
 from tondo.features.offline.load_review import Reader
 from tondo.features.offline.loaded_files import unfilled_columns
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import open_outside
-from tondo.features.sources import Source
 
 
 def missing_history(view: FeatureView, lake: Lake, snapshot: int | None = None) -> Iterator[str]:

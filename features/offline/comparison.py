@@ -9,12 +9,12 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.view import micros, typed_columns
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import Numbers, complete, row_digests
 from tondo.features.offline.lake import OFFSET, Condition, Lake
 from tondo.features.offline.load_review import Reader, rows_text
-from tondo.features.sources import Source
 
 
 @dataclass(frozen=True, slots=True)

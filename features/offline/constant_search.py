@@ -9,13 +9,13 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, to_arrow
 from tondo.features.errors import TondoError
-from tondo.features.frozen import structure
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.expressions import Expr
 from tondo.features.offline.spelling import MATCHERS, similar_value
 from tondo.features.offline.value_origins import ColumnReader, ValueOrigin
+from tondo.features.values.dtypes import DType, to_arrow
+from tondo.features.values.frozen import structure
 
 _SAMPLE_ROWS = 1_000_000
 """The search ends after so many rows without a similar value, so that joins stay fast."""

@@ -11,10 +11,10 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.view import counting, micros
-from tondo.features.definitions import FeatureView
-from tondo.features.dtypes import to_arrow
+from tondo.features.definitions.facts import ALWAYS
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
-from tondo.features.facts import ALWAYS
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.events import events_of
 from tondo.features.offline.exchange import read_place, write_split
@@ -23,7 +23,7 @@ from tondo.features.offline.join_work import buckets_of_ids, event_side
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.outputs import scratch_beside, write_tables
 from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_types
-from tondo.features.plan import ServicePlan
+from tondo.features.values.dtypes import to_arrow
 
 _BUCKETS = 64
 _MOST_TIMES = 100_000

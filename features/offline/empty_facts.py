@@ -7,14 +7,14 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.aggregations import Aggregation
 from tondo.features.algebra.compiled import compile_aggregation
 from tondo.features.algebra.fact_rows import whole_facts
 from tondo.features.algebra.view import typed_columns
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete, row_digests
 from tondo.features.offline.load_review import Reader
-from tondo.features.sources import Source
 
 _SHOWN = 5
 

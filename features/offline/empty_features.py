@@ -8,13 +8,13 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.aggregations import COUNTS
 from tondo.features.algebra.view import micros
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.views import FeatureView
+from tondo.features.language.aggregations import COUNTS
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.plan import ServicePlan
-from tondo.features.windows import hop_of, window_start
+from tondo.features.values.windows import hop_of, window_start
 
 _MOST_NAMES = 5
 

@@ -11,15 +11,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.features.dtypes import to_arrow
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
 from tondo.features.offline.exchange import open_place
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.lake_files import each_read, file_system
 from tondo.features.outside.table import OutsideTable, open_outside
-from tondo.features.plan import ViewPlan
 from tondo.features.reading.piece import row_ranges
-from tondo.features.sources import Source
+from tondo.features.system.lake_files import each_read, file_system
+from tondo.features.values.dtypes import to_arrow
 
 if TYPE_CHECKING:
     from tondo.features.offline.joined_events import JoinedEvents

@@ -16,8 +16,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.offline.lake_files import each_read, file_system, is_local
-from tondo.features.storage import new_file
+from tondo.features.system.lake_files import each_read, file_system, is_local
+from tondo.features.system.storage import new_file
 
 Place = Path | str
 

@@ -14,12 +14,10 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.clock import Clock, SystemClock
+from tondo.features.definitions.facts import ALWAYS, with_times
+from tondo.features.definitions.sources import APPENDED, DEAD_LETTERS, Source, too_early
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput, Conflict
-from tondo.features.facts import ALWAYS, with_times
-from tondo.features.frozen import FrozenMap
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import Ints, KnownRows, known_rows
 from tondo.features.offline.lake import (
@@ -51,12 +49,14 @@ from tondo.features.offline.replacing import (
 )
 from tondo.features.offline.uniqueness import POSITION, duplicate_positions, rule_name
 from tondo.features.offline.upkeep import KeptLake
-from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_files, file_digest
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
-from tondo.features.sources import APPENDED, DEAD_LETTERS, Source, too_early
+from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.progress import Advance
+from tondo.features.values.frozen import FrozenMap
+from tondo.features.values.naming import did_you_mean
 
 FUTURE_TOLERANCE = DAY
 """How far ahead of the clock ``available_at`` may be, in µs (point-in-time rules, section 9)."""

@@ -14,8 +14,9 @@ import pyarrow as pa
 
 from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.join import join_in_memory
-from tondo.features.joined import sources_behind
-from tondo.features.naming import is_lake_table
+from tondo.features.definitions.joined import sources_behind
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import EventFile, EventFiles, events_of, read_files
 from tondo.features.offline.exchange import Place
 from tondo.features.offline.join_work import Job
@@ -24,11 +25,10 @@ from tondo.features.offline.outputs import check_output, scratch_at, scratch_bes
 from tondo.features.offline.outside_events import conditions_for, copy_outside, span_of
 from tondo.features.offline.spine import EVENT_TIME, PART_ROWS, spine_parts
 from tondo.features.offline.staged_join import Result, Runner, Work, bucket_count, staged_join
-from tondo.features.plan import ServicePlan
-from tondo.features.progress import Advance
 from tondo.features.reading.arrow_files import row_count
 from tondo.features.reading.files import data_files
-from tondo.features.sources import Source
+from tondo.features.system.progress import Advance
+from tondo.features.values.naming import is_lake_table
 
 IN_MEMORY_ROWS = 500_000
 """The most events that a join loads at once; with more it works in stages."""

@@ -13,13 +13,13 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.view import event_ids, late, micros, repeated_ids, well_formed
 from tondo.features.batch.queries import numbers_of
-from tondo.features.dtypes import as_dtype, to_arrow
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.events import EventFile, each_file, read_files
 from tondo.features.offline.exchange import Place, open_place, read_place, write_parts, write_split
-from tondo.features.plan import ServicePlan, ViewPlan
-from tondo.features.sources import Source
-from tondo.features.windows import hop_of, window_start
+from tondo.features.values.dtypes import as_dtype, to_arrow
+from tondo.features.values.windows import hop_of, window_start
 
 _MOST_GROUPS = 8
 """The most tasks for features over all history, because each of them sorts all events."""

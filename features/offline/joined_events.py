@@ -10,7 +10,9 @@ import pyarrow as pa
 
 from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.join import join_in_memory
-from tondo.features.joined import join_plan
+from tondo.features.definitions.joined import join_plan
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import LakeEvents, events_of
 from tondo.features.offline.exchange import open_exchange, write_parts
 from tondo.features.offline.join import (
@@ -21,12 +23,10 @@ from tondo.features.offline.join import (
     rows_to_join,
 )
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.lake_files import ahead
 from tondo.features.offline.outputs import scratch_beside
 from tondo.features.offline.spine import PART_ROWS
 from tondo.features.outside.table import OutsideTable
-from tondo.features.plan import ServicePlan
-from tondo.features.sources import Source
+from tondo.features.system.lake_files import ahead
 
 _THREADS = 2
 FEW_EVENTS = 1_000_000

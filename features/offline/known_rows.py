@@ -22,9 +22,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.view import in_time, micros, typed_columns
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import EventFile, grouped, read_files
 from tondo.features.offline.lake import OFFSET, Lake
-from tondo.features.sources import Source
 
 Ints = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]

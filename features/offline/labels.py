@@ -14,18 +14,18 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.features.aggregations import Aggregation, first, last
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import BadInput
+from tondo.features.language.aggregations import Aggregation, first, last
 from tondo.features.language.expressions import Expr, col
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.join import Join, JoinReport
 from tondo.features.offline.outputs import scratch_beside, write_tables
 from tondo.features.offline.spine import spine_parts
-from tondo.features.plan import ServicePlan, resolve
-from tondo.features.sources import Entity, Source
+from tondo.features.values.naming import did_you_mean
 
 
 @dataclass(frozen=True, slots=True)

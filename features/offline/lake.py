@@ -12,10 +12,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.definitions.facts import HELD_SINCE
+from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.errors import BadInput, Conflict, NotFound
-from tondo.features.facts import HELD_SINCE
-from tondo.features.naming import did_you_mean
-from tondo.features.sources import APPENDED, Source
+from tondo.features.values.naming import did_you_mean
 
 CONTENT = "sha256:"
 """The prefix of file digests. These are kept forever, others only as long as their snapshot."""
@@ -335,7 +335,7 @@ class Lake(Protocol):
 
 def source_table(source: Source, buckets: int = DEFAULT_BUCKETS) -> TableSpec:
     """The table of a source: its columns and the hidden position, bucketed and sorted by key."""
-    from tondo.features.dtypes import to_arrow
+    from tondo.features.values.dtypes import to_arrow
 
     fields = [pa.field(name, to_arrow(dtype)) for name, dtype in source.columns.items()]
     fields += [pa.field(PARTITION, pa.int32()), pa.field(OFFSET, pa.int64())]
@@ -348,7 +348,7 @@ def with_table_schema(source: Source, lake: Lake) -> Source:
     """The source with its table's columns, unless it declares its own."""
     if source.schema is not None:
         return source
-    from tondo.features.dtypes import from_arrow
+    from tondo.features.values.dtypes import from_arrow
 
     stored = lake.describe(source.table).schema
     visible = [f for f in stored if f.name not in (PARTITION, OFFSET)]

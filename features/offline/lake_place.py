@@ -75,7 +75,7 @@ def _exists(folder: str) -> bool:
         return Path(folder.removeprefix("file://")).exists()
     from pyarrow.fs import FileType
 
-    from tondo.features.offline.lake_files import file_system
+    from tondo.features.system.lake_files import file_system
 
     files, path = file_system(folder)
     return bool(files.get_file_info(path).type != FileType.NotFound)

@@ -12,14 +12,14 @@ import pyarrow as pa
 
 from tondo.features.algebra.fact_rows import fact_id
 from tondo.features.algebra.view import counting, in_time, late, typed_columns
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.facts import HELD_SINCE
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import duration
-from tondo.features.facts import HELD_SINCE
 from tondo.features.offline.events import grouped
 from tondo.features.offline.key_spellings import key_spelling_remarks
 from tondo.features.offline.known_rows import Mask, Numbers, NumberSet, complete, row_digests
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.sources import Source
 
 Reader = Callable[[Sequence[str]], Iterable[pa.Table]]
 """Reads some columns of a load, in pieces; it is called several times."""

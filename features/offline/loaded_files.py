@@ -8,10 +8,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Set
 from dataclasses import dataclass
 
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import CONTENT, MARK, OFFSET, PARTITION, Lake, TableInfo
 from tondo.features.offline.upkeep import EXPIRED
 from tondo.features.reading.format import Format
-from tondo.features.sources import Source
 
 _SUPERSEDED = f"{MARK}superseded"
 """The summary key for the files that a table had before all its rows were replaced."""

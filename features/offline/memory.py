@@ -12,7 +12,6 @@ from dataclasses import dataclass, field, replace
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.clock import Clock, SystemClock
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import (
     AT,
@@ -37,6 +36,7 @@ from tondo.features.offline.lake import (
     unknown_table,
 )
 from tondo.features.offline.upkeep import Compacted, Freed, Replaced, Span, Verdict
+from tondo.features.system.clock import Clock, SystemClock
 
 
 @dataclass(slots=True)

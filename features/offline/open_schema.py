@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import pyarrow as pa
 
-from tondo.features.dtypes import DType
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.lake import Lake, with_table_schema
 from tondo.features.reading.casts import kind_of
@@ -21,7 +21,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.names import doubled, is_index, plain
 from tondo.features.reading.natural import is_local, natural_type
 from tondo.features.reading.table import TypedRows, open_file
-from tondo.features.sources import Source
+from tondo.features.values.dtypes import DType
 
 Needed = Mapping[str, DType | None]
 """The columns that features read, with their types where definitions determine them."""

@@ -17,8 +17,8 @@ import pyarrow.csv as csv
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.offline.lake_files import is_local
-from tondo.features.storage import open_storage
+from tondo.features.system.lake_files import is_local
+from tondo.features.system.storage import open_storage
 
 
 def check_output(path: Path, schema: pa.Schema | None = None) -> None:

@@ -16,17 +16,17 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.features.batch.join import spine_column
-from tondo.features.joined import join_plan
+from tondo.features.definitions.joined import join_plan
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import EventFile, EventFiles, events_of
 from tondo.features.offline.exchange import Place
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.offline.lake_files import file_system
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.staged_join import Runner
 from tondo.features.outside.table import open_outside
-from tondo.features.plan import ServicePlan, ViewPlan
-from tondo.features.sources import Source
-from tondo.features.windows import hop_of, window_start
+from tondo.features.system.lake_files import file_system
+from tondo.features.values.windows import hop_of, window_start
 
 Span: TypeAlias = tuple[int, int]
 """The first and the last of some times, UTC µs."""

@@ -11,12 +11,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.view import counting, micros, typed_columns
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.errors import BadInput
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.known_rows import Mask, Numbers, row_digests
 from tondo.features.offline.lake import Condition
-from tondo.features.sources import Source
 
 _SHOWN = 5
 

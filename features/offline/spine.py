@@ -9,16 +9,16 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, to_arrow
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.frames.files import check_readable
-from tondo.features.naming import did_you_mean
-from tondo.features.plan import ServicePlan
 from tondo.features.reading.casts import cast_column, kind_of
 from tondo.features.reading.column import Column, Remarks
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import WholeFiles, pieces_of
+from tondo.features.values.dtypes import DType, to_arrow
+from tondo.features.values.naming import did_you_mean
 
 PART_ROWS = 262_144
 """The rows of a part, which one task finishes and which is one row group in Parquet output."""

@@ -10,10 +10,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.load_review import rows_text
 from tondo.features.offline.splits import PARTS, EntitySplit, is_in_split
 from tondo.features.offline.training_set import TrainingSet
-from tondo.features.plan import ServicePlan
 
 
 def split_remarks(training_set: TrainingSet, plan: ServicePlan) -> Iterator[str]:

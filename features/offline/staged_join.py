@@ -26,6 +26,7 @@ import pyarrow as pa
 from tondo.features.batch.bad_values import BadValues
 from tondo.features.batch.join import assemble, key_table, stored_table
 from tondo.features.batch.kernel import AS_OF, features_as_of
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.events import EventFiles, grouped, read_files
 from tondo.features.offline.exchange import read_place, write_parts, write_split
@@ -43,11 +44,10 @@ from tondo.features.offline.join_work import (
     find_repeated,
     split_ids,
 )
-from tondo.features.offline.lake_files import is_local
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import spine_parts
-from tondo.features.plan import ServicePlan, ViewPlan
 from tondo.features.reading.piece import row_ranges
+from tondo.features.system.lake_files import is_local
 
 TASK_ROWS = 1_000_000
 """The approximate number of events, or rows of the spine, that one task loads."""

@@ -21,14 +21,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tondo.features.definitions import FeatureView
-from tondo.features.dtypes import from_arrow
+from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
+from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput
 from tondo.features.language.derivation import changing_with_time
 from tondo.features.offline.events import events_of
 from tondo.features.offline.join import held, join_local, read_snapshots
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.plan import OutputFeature, ServicePlan, ViewPlan
+from tondo.features.values.dtypes import from_arrow
 
 SAMPLE_ROWS = 50_000
 BINS = 20

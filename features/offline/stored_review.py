@@ -12,9 +12,10 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.view import micros
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.joined import join_plan
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound, Unavailable
-from tondo.features.joined import join_plan
 from tondo.features.offline.bad_value_remarks import error_remarks, view_causes
 from tondo.features.offline.column_history import missing_history
 from tondo.features.offline.comparison import count_copies
@@ -32,7 +33,6 @@ from tondo.features.offline.load_review import (
     rows_text,
     tie_remarks,
 )
-from tondo.features.sources import Source
 
 
 def stored_remarks(

@@ -10,10 +10,11 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.definitions import Feature, FeatureView, Source
-from tondo.features.expecting import Expect
-from tondo.features.frozen import structure
-from tondo.features.joined import join_plan, joined_column
+from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.joined import join_plan, joined_column
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import Feature, FeatureView
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 from tondo.features.offline.constant_search import ConstantSearch, run_searches
 from tondo.features.offline.empty_features import result_batches
@@ -21,7 +22,7 @@ from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import Reader
 from tondo.features.offline.value_origins import ColumnReader, NameScope, ValueOrigin
-from tondo.features.plan import ServicePlan, ViewPlan
+from tondo.features.values.frozen import structure
 
 _LEAST_ROWS = 100
 """In fewer rows, a value may just not have occurred yet."""

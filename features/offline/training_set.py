@@ -21,21 +21,21 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tondo.features.batch.bad_values import BadValues
-from tondo.features.boundary import boundary
-from tondo.features.clock import Clock, SystemClock
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import canonical, from_data, to_data
+from tondo.features.definitions.subject import Subject
 from tondo.features.errors import Conflict, DamagedData, NotFound
 from tondo.features.language.zones import DATABASE_VERSION, uses_zones
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.join import Join, JoinReport, local_join, read_snapshots
 from tondo.features.offline.lake import Erased, Lake
-from tondo.features.offline.lake_files import sync
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import EVENT_TIME, spine_parts
 from tondo.features.offline.splits import Split, rows_of, split_data, split_from, with_plain_keys
-from tondo.features.plan import ServicePlan
 from tondo.features.reading.files import file_digest
-from tondo.features.serial import canonical, from_data, to_data
-from tondo.features.subject import Subject
+from tondo.features.system.boundary import boundary
+from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.lake_files import sync
+from tondo.features.values.naming import did_you_mean
 
 RECORD, SPINE, DATA = "record.json", "spine.parquet", "data.parquet"
 _BAD_VALUES = "bad-values.json"

@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.algebra.view import in_time, typed_columns
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.known_rows import (
     Ints,
     KnownRows,
@@ -22,7 +23,6 @@ from tondo.features.offline.known_rows import (
     complete,
     row_digests,
 )
-from tondo.features.sources import Source
 
 POSITION = "__position"
 """The column with the number of each row in its load."""

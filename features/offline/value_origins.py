@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 
 import pyarrow as pa
 
-from tondo.features.aggregations import Aggregation
-from tondo.features.dtypes import DType
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Expr, Lit
+from tondo.features.values.dtypes import DType
 
 _PICKS = ("first", "last", "min", "max")
 """The aggregations whose result is the value of one event."""

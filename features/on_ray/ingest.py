@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from tondo.features.clock import Clock, SystemClock
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict
 from tondo.features.offline.iceberg import IcebergLake, StagedFiles
 from tondo.features.offline.ingest import (
@@ -28,13 +28,13 @@ from tondo.features.offline.lake import REPEATED
 from tondo.features.offline.lake_place import LakePlace
 from tondo.features.offline.open_schema import Needed
 from tondo.features.on_ray.runner import RayRunner
-from tondo.features.progress import Advance
 from tondo.features.reading.arrow_files import ParquetRows
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
-from tondo.features.sources import Source
+from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.progress import Advance
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,14 +13,14 @@ import ray
 import ray.data
 from ray import cloudpickle
 
-from tondo.features.compute_time import count, measured
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.join import JoinReport, run_join
 from tondo.features.offline.lake_place import LakePlace
 from tondo.features.offline.spine import EVENT_TIME
-from tondo.features.plan import ServicePlan
-from tondo.features.progress import Advance
+from tondo.features.system.compute_time import count, measured
+from tondo.features.system.progress import Advance
 
 Work = TypeVar("Work")
 Result = TypeVar("Result")

@@ -11,10 +11,10 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.view import event_ids, micros
 from tondo.features.batch.queries import Ints, Mask, entity_codes, numbers_of
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.online.served import Position
-from tondo.features.plan import ViewPlan
-from tondo.features.sources import Source
 
 Pieces: TypeAlias = Callable[[Sequence[str]], Iterable[pa.Table]]
 """Returns some columns of all events, in pieces that fit into memory; at least one."""

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator
 
 from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.bad_value_remarks import error_remarks, view_causes
 from tondo.features.online.cache import Entry
 from tondo.features.online.served import NOWHERE
 from tondo.features.online.store import Cell
 from tondo.features.online.views import ViewReader
-from tondo.features.plan import ViewPlan
 
 
 class CellErrors:

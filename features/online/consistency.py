@@ -18,6 +18,8 @@ from tondo.features.algebra.view import late, micros, well_formed
 from tondo.features.batch.join import assemble, join_in_memory, key_table, stored_table
 from tondo.features.batch.kernel import AsOf, features_as_of
 from tondo.features.batch.queries import Ints, Mask, entity_codes, numbers_of
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.offline.ingest import REPLACED
 from tondo.features.offline.lake import OFFSET, PARTITION, Lake
@@ -25,9 +27,7 @@ from tondo.features.online.behind import NEVER, Gap, Pieces, events_behind, offs
 from tondo.features.online.log_cut import events_of_cut
 from tondo.features.online.rejoined import Rejoin
 from tondo.features.online.served import NOWHERE, Position
-from tondo.features.plan import ServicePlan, ViewPlan
-from tondo.features.sources import Source
-from tondo.features.windows import hop_of
+from tondo.features.values.windows import hop_of
 
 AT = "__at"
 _BEFORE = -(1 << 62)

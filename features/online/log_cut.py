@@ -8,8 +8,8 @@ import pyarrow.compute as pc
 
 from tondo.features.algebra.view import counting, event_ids, id_codes, micros
 from tondo.features.batch.queries import numbers_of
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import OFFSET, PARTITION
-from tondo.features.sources import Source
 
 
 def events_of_cut(events: pa.Table, source: Source, cut: int) -> pa.Table:

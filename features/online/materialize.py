@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.view import counting, event_ids
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import BadInput, Conflict, NotFound
 from tondo.features.offline.events import LakeEvents, events_of
 from tondo.features.offline.exchange import Place
@@ -21,7 +21,7 @@ from tondo.features.offline.outputs import scratch_in
 from tondo.features.offline.staged_join import Runner
 from tondo.features.online.store import Cell, OnlineStore, Version
 from tondo.features.online.tail_cells import in_blocks, staged_cells, tail_cells
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 StartHead = Callable[[Version], None]
 KEPT = 2

@@ -12,13 +12,13 @@ from contextlib import suppress
 from typing import Any
 
 from tondo.features.algebra.finishing import Finished
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.language.derivation import read_features
 from tondo.features.online.cache import Entry
 from tondo.features.online.store import OnlineReads
 from tondo.features.online.views import UNKNOWN, ViewReader
-from tondo.features.plan import ServicePlan
 
 BRIDGED = HOUR
 """For how long (µs) cached features may bridge an outage if the service has no ``max_staleness``.

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from tondo.features.algebra.finishing import Finished
 from tondo.features.algebra.state import NEVER
-from tondo.features.clock import Clock
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import outage
@@ -18,7 +18,7 @@ from tondo.features.online.outage import Substitution
 from tondo.features.online.served import Group, Known, Position, Served, ServedMany
 from tondo.features.online.store import Found, OnlineReads
 from tondo.features.online.views import Row, ViewReader, add_derived, request_features, splitter
-from tondo.features.plan import ServicePlan
+from tondo.features.system.clock import Clock
 
 HEARD = 30 * SECOND
 """The shortest silence of a source that counts, in µs: quiet sources report every 10 to 20 s."""

@@ -8,12 +8,12 @@ from typing import TypeAlias
 import pyarrow as pa
 
 from tondo.features.batch.join import join_in_memory
-from tondo.features.joined import join_plan
+from tondo.features.definitions.joined import join_plan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import events_of
 from tondo.features.offline.join import columns_read
 from tondo.features.offline.lake import OFFSET, PARTITION, Lake
 from tondo.features.online.log_cut import events_of_cut
-from tondo.features.sources import Source
 
 Rejoin: TypeAlias = Callable[[Source, pa.Table, int], pa.Table]
 """Returns events of a source with the joined columns that a version with this cut has."""

@@ -17,7 +17,7 @@ from typing import Protocol
 EntityKey = tuple[str, bytes]
 """A view as ``name@fingerprint``, and the key of an entity in it."""
 Cell = tuple[bytes, bytes]
-"""An entity's key (``tondo.features.keys.key_bytes``) and its packed partial aggregates."""
+"""An entity's key (``tondo.features.values.keys.key_bytes``) and its packed partial aggregates."""
 
 
 @dataclass(frozen=True, slots=True)

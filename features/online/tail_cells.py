@@ -16,7 +16,7 @@ from tondo.features.algebra.fact_rows import whole_facts
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra, counting
 from tondo.features.batch.shares import shares
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.exchange import (
     Place,
@@ -28,7 +28,7 @@ from tondo.features.offline.exchange import (
 from tondo.features.offline.join_work import buckets_of_ids
 from tondo.features.offline.staged_join import Runner
 from tondo.features.online.store import Cell
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 _BLOCK, _PARTIALS = 10_000, 2_000_000
 """The most events that are aggregated at once, and the most partials that these can have."""

@@ -16,10 +16,9 @@ from tondo.features.algebra.state import NEVER, OpenCell
 from tondo.features.algebra.values import Value, aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.compiled import native
-from tondo.features.dtypes import DType
+from tondo.features.definitions.plan import RequestPlan, ViewPlan
 from tondo.features.durations import FOREVER
 from tondo.features.errors import ValueStateError
-from tondo.features.keys import key_reader
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.derivation import changing_with_time, read_features
 from tondo.features.language.expressions import Col, Expr
@@ -27,7 +26,8 @@ from tondo.features.online.cache import Entry, Memo
 from tondo.features.online.materialize import view_id
 from tondo.features.online.served import NOWHERE, Position
 from tondo.features.online.store import Found, Head, Version
-from tondo.features.plan import RequestPlan, ViewPlan
+from tondo.features.values.dtypes import DType
+from tondo.features.values.keys import key_reader
 
 Row = Mapping[str, Any]
 Moment = tuple[Position, int, int]

@@ -14,6 +14,7 @@ from pyiceberg.table import StaticTable, Table
 from pyiceberg.table.snapshots import Snapshot
 from pyiceberg.types import NestedField
 
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import NotFound
 from tondo.features.offline.iceberg.catalogs import HINT, catalog_called, storage_properties
 from tondo.features.offline.iceberg.tables import pushed
@@ -21,7 +22,6 @@ from tondo.features.offline.lake import Condition
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Iceberg
 from tondo.features.outside.table import OutsideTable, Shape, Types, reaching
-from tondo.features.sources import Source
 
 
 class IcebergEvents(OutsideTable):

@@ -22,7 +22,6 @@ import pyarrow.parquet as pq
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem, S3FileSystem
 
 from tondo.features.errors import NotFound
-from tondo.features.frozen import FrozenMap
 from tondo.features.offline.lake import Condition, expression, matching
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.table import OutsideTable, Shape, Types, reaching
@@ -32,6 +31,7 @@ from tondo.features.reading.files import COMPRESSED, KINDS, DataFile, folder_col
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.table import TypedRows, typed
 from tondo.features.reading.table_formats import METADATA_FOLDERS, check_files_are_current
+from tondo.features.values.frozen import FrozenMap
 
 _BITS = 22
 _SHOWN = 5

@@ -9,8 +9,8 @@ from pathlib import PurePath
 from typing import Any, TypeAlias, get_args
 from urllib.parse import parse_qsl, urlsplit
 
-from tondo.features.checks import check_kind, set_fields
 from tondo.features.errors import DefinitionError
+from tondo.features.values.checks import check_kind, set_fields
 
 _SECRETS = ("password", "pwd", "secret", "token", "sig", "access_key", "account_key")
 _CREDENTIALS = "Leave it out: every system finds its credentials in its usual places."

@@ -12,6 +12,7 @@ import pyarrow as pa
 from adbc_driver_manager import Error, dbapi
 
 from tondo.features.algebra.view import micros
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import Condition, matching
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Query
@@ -25,7 +26,6 @@ from tondo.features.outside.table import (
     read_counts,
     select,
 )
-from tondo.features.sources import Source
 
 _HINT = "Check the address. Passwords belong where the database's own tools look for them."
 _IN_FILES = ("duckdb", "sqlite")

@@ -13,9 +13,8 @@ from typing import Any
 import pyarrow as pa
 
 from tondo.features.algebra.view import well_formed
-from tondo.features.dtypes import DType, to_arrow
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict, DefinitionError, NotFound, TondoError, Unavailable
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, matching
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.outside.places import Delta, Iceberg, Parquet, Query
@@ -27,7 +26,8 @@ from tondo.features.reading.natural import natural_type
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.preview import PreviewColumn, suggested
 from tondo.features.reading.table import typed
-from tondo.features.sources import Source
+from tondo.features.values.dtypes import DType, to_arrow
+from tondo.features.values.naming import did_you_mean
 
 _SINCE = datetime(1970, 1, 1, tzinfo=UTC)
 _KEYS = {("text", "str"), ("int", "int")}

@@ -10,13 +10,13 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from tondo.features.dtypes import SCALARS, DType
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import DataFile, undamaged
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import flattened, nested_column, top_columns
 from tondo.features.reading.pandas_periods import periods_as_text, with_period_texts
 from tondo.features.reading.piece import PIECE_ROWS, Piece, Reader, row_ranges
+from tondo.features.values.dtypes import SCALARS, DType
 
 
 @dataclass(frozen=True, slots=True)

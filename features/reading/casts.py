@@ -15,7 +15,6 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, as_dtype, element_of, to_arrow
 from tondo.features.errors import BadInput
 from tondo.features.reading.cells import corrected, without_unit
 from tondo.features.reading.column import BadColumn, Column
@@ -27,6 +26,7 @@ from tondo.features.reading.times import (
     times_of_text,
     within_calendar,
 )
+from tondo.features.values.dtypes import DType, as_dtype, element_of, to_arrow
 
 Cast = Callable[[Column, pa.Array], pa.Array]
 _EXACT = 2**53

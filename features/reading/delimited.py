@@ -13,7 +13,6 @@ from functools import cache, partial
 import pyarrow as pa
 import pyarrow.csv as csv
 
-from tondo.features.dtypes import DType
 from tondo.features.errors import BadInput
 from tondo.features.reading.encodings import (
     encoding_of,
@@ -28,6 +27,7 @@ from tondo.features.reading.format import Format
 from tondo.features.reading.layout import LaidOut, layout_of
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.quotes import check_quotes
+from tondo.features.values.dtypes import DType
 
 _BLOCK_BYTES = 32 << 20
 _NULLS = ["", "\\N"]

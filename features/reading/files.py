@@ -17,8 +17,8 @@ import pyarrow as pa
 from pyarrow.fs import LocalFileSystem
 
 from tondo.features.errors import BadInput, NotFound
-from tondo.features.frozen import FrozenMap
 from tondo.features.reading.table_formats import check_files_are_current
+from tondo.features.values.frozen import FrozenMap
 
 KINDS = {
     ".parquet": "parquet",

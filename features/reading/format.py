@@ -9,8 +9,8 @@ from dataclasses import dataclass, fields, replace
 from typing import Any
 
 from tondo.features.errors import BadInput
-from tondo.features.frozen import FrozenMap
-from tondo.features.naming import did_you_mean
+from tondo.features.values.frozen import FrozenMap
+from tondo.features.values.naming import did_you_mean
 
 UNITS = {"s": 1, "ms": 10**3, "us": 10**6, "ns": 10**9}
 """The units of numeric times since 1970, and how many of them a second has."""

@@ -13,7 +13,6 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
-from tondo.features.dtypes import DType
 from tondo.features.errors import BadInput
 from tondo.features.reading.encodings import encoding_of, open_text, wrong_encoding
 from tondo.features.reading.files import DataFile
@@ -26,6 +25,7 @@ from tondo.features.reading.json_text import (
 )
 from tondo.features.reading.names import plain
 from tondo.features.reading.piece import Piece, Reader
+from tondo.features.values.dtypes import DType
 
 _PIECE_ROWS = 50_000
 _LINES = 1_000

@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.dtypes import DType
 from tondo.features.reading.column import UNCLEAR
 from tondo.features.reading.extra_rows import ExtraRow, Mask, described, extra_rows
 from tondo.features.reading.names import plain
 from tondo.features.reading.numbers import decimal_sign
 from tondo.features.reading.piece import Piece, Reader
+from tondo.features.values.dtypes import DType
 
 _SEPARATORS = ",;\t|"
 _SEPARATOR_LINE = re.compile(r"sep=(.)\r?\n", re.IGNORECASE)

@@ -9,11 +9,11 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import SCALARS, DType
 from tondo.features.reading.casts import kind_of
 from tondo.features.reading.column import BadColumn, Column, Unclear
 from tondo.features.reading.numbers import MISSING, blanked, floats, strict_cast
 from tondo.features.reading.times import UTC, is_beyond, times_of_text
+from tondo.features.values.dtypes import SCALARS, DType
 
 _CODE = r"^\s*(?:[+-]?0\d|\+|-?\d{2,}[eE]\+?\d)"
 """Text that parses as a number but would lose characters, such as 007, +44 or the id 12E5.

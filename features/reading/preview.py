@@ -12,7 +12,6 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, element_of
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import BadColumn, Column
 from tondo.features.reading.delimited import Delimited
@@ -23,6 +22,7 @@ from tondo.features.reading.natural import suggested_type
 from tondo.features.reading.piece import Reader
 from tondo.features.reading.table import open_file, pieces_of
 from tondo.features.reading.workbook import SheetRows
+from tondo.features.values.dtypes import DType, element_of
 
 _ENOUGH, _MOST_TEXTS = 200, 8
 """The number of values that show a rule, and of texts that can be the only ones."""

@@ -9,7 +9,6 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, from_arrow, to_arrow
 from tondo.features.errors import BadInput
 from tondo.features.reading.arrow_files import ArrowRows, ParquetRows
 from tondo.features.reading.casts import cast_column
@@ -24,6 +23,7 @@ from tondo.features.reading.natural import INFERRED, Inference, infer_cast
 from tondo.features.reading.piece import Piece, Reader
 from tondo.features.reading.typed_totals import totals_remarks
 from tondo.features.reading.workbook import SheetRows
+from tondo.features.values.dtypes import DType, from_arrow, to_arrow
 
 _READERS: Mapping[str, Any] = {
     "arrow": ArrowRows,

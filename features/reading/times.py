@@ -15,7 +15,6 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import SCALARS, as_dtype
 from tondo.features.reading.cells import replaced
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import MONTHS, ORDERS, SERIAL, UNITS
@@ -23,6 +22,7 @@ from tondo.features.reading.numbers import HINTS, strict_cast, tidy
 from tondo.features.reading.spelled_dates import PIVOT, date_of_digits, respelled
 from tondo.features.reading.stamps import local_times_of_stamps
 from tondo.features.reading.utc_offsets import check_utc_offsets
+from tondo.features.values.dtypes import SCALARS, as_dtype
 
 Parts = dict[str, pa.Array]
 UTC = SCALARS["time"]

@@ -14,9 +14,7 @@ from typing import Any
 import pyarrow as pa
 from python_calamine import CalamineError, CalamineWorkbook
 
-from tondo.features.dtypes import DType
 from tondo.features.errors import BadInput
-from tondo.features.naming import did_you_mean
 from tondo.features.reading.files import DataFile
 from tondo.features.reading.format import Format
 from tondo.features.reading.layout import LaidOut, layout_of
@@ -24,6 +22,8 @@ from tondo.features.reading.names import plain
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.workbook_dates import swapped_date_remarks
 from tondo.features.reading.workbook_xml import Masks, lost_cells, masks_of, shown
+from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import did_you_mean
 
 _SAMPLE_ROWS = 1_000
 

@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import BinaryIO
 
 from tondo.features.errors import Conflict, DamagedData
-from tondo.features.files import storage, sync_folder, write_file
 from tondo.features.stream import segment
 from tondo.features.stream.log import NEVER
 from tondo.features.stream.rows import Packed
 from tondo.features.stream.segment import HEAD_BYTES, Place
+from tondo.features.system.files import storage, sync_folder, write_file
 
 
 class Appender:

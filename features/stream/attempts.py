@@ -14,7 +14,7 @@ from pathlib import Path
 
 import orjson
 
-from tondo.features.files import storage
+from tondo.features.system.files import storage
 
 TRIES = 3
 """An event is left out after this many deaths in a row, each while it was processed alone."""

@@ -19,7 +19,7 @@ from typing import Any
 import lmdb
 
 from tondo.features.errors import BadInput, Conflict, DamagedData, Unavailable
-from tondo.features.files import sync_folder
+from tondo.features.system.files import sync_folder
 
 # This is address space: the file is sparse and takes only what LMDB uses.
 _MAP_BYTES = 1 << 38

@@ -8,14 +8,14 @@ from dataclasses import asdict, dataclass, field
 import orjson
 
 from tondo.features.algebra.state import FORMAT
-from tondo.features.dtypes import DType
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import DefinitionError
-from tondo.features.sources import Source
 from tondo.features.stream.attempts import Attempt
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.generation import Progress
 from tondo.features.stream.landing import Landed
 from tondo.features.stream.screen import OUTCOMES, Block
+from tondo.features.values.dtypes import DType
 
 QUARANTINE, LEFT_OUT = "quarantine", "left out"
 _COUNTS, _GENERATIONS, _LANDED = "counts", "generations", "landed"

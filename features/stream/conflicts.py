@@ -13,11 +13,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.algebra.view import typed_columns
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import DamagedData, NotFound
 from tondo.features.offline.ingest import conflict_reason
 from tondo.features.offline.known_rows import Words, row_digests
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake, source_table
-from tondo.features.sources import Source
 from tondo.features.stream.log import EventLog, first_kept
 from tondo.features.stream.screen import ACCEPTED, Block, Screen
 

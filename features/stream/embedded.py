@@ -12,9 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from tondo.features.clock import Clock
 from tondo.features.errors import DamagedData
-from tondo.features.files import fixed
 from tondo.features.stream.appender import Appender, erase_events, settle
 from tondo.features.stream.log import (
     Event,
@@ -26,6 +24,8 @@ from tondo.features.stream.log import (
 )
 from tondo.features.stream.rows import Packed, pack_rows
 from tondo.features.stream.segment import Place, Segment, segment_path, segment_paths
+from tondo.features.system.clock import Clock
+from tondo.features.system.files import fixed
 
 SEGMENT_BYTES = 64 << 20
 

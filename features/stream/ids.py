@@ -14,10 +14,10 @@ import pyarrow as pa
 
 from tondo.features.algebra.compiled import plain
 from tondo.features.algebra.view import event_ids, in_time
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import OFFSET, Condition, Lake
 from tondo.features.online.store import Version
-from tondo.features.sources import Source
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.screen import ACCEPTED, DUPLICATE, Block
 

@@ -18,16 +18,16 @@ import orjson
 import pyarrow as pa
 
 from tondo.features.algebra.view import event_ids
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import Conflict
-from tondo.features.files import storage, write_file
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.ingest import digest_of
-from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.table import TypedRows
-from tondo.features.sources import Source
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.rows import as_rows
+from tondo.features.system.files import storage, write_file
+from tondo.features.system.progress import Advance
 
 ORIGIN = "__origin"
 """The column of rows in the log that has their file, and their number."""

@@ -18,9 +18,9 @@ from tondo.features.algebra.compiled import plain
 from tondo.features.algebra.finishing import Finished
 from tondo.features.algebra.state import NEVER
 from tondo.features.algebra.view import Row, ViewAlgebra, micros, typed_columns
-from tondo.features.dtypes import to_arrow
-from tondo.features.joined import join_plan, joined_column
-from tondo.features.keys import key_bytes
+from tondo.features.definitions.joined import join_plan, joined_column
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import events_of
 from tondo.features.offline.join import held, in_this_process
 from tondo.features.offline.lake import Lake
@@ -29,13 +29,13 @@ from tondo.features.online.cache import Entry
 from tondo.features.online.materialize import cells_before, view_id
 from tondo.features.online.store import Cell, Found, Head, Version
 from tondo.features.online.views import ViewReader
-from tondo.features.plan import ViewPlan
-from tondo.features.sources import Source
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.followed import Followed
 from tondo.features.stream.generation import Read, Reading, space_of
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.states import CACHED_ENTITIES, States
+from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.keys import key_bytes
 
 OpenLog = Callable[[Source], EventLog]
 _CELLS = 10_000

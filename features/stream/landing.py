@@ -16,8 +16,8 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import MARK, OFFSET, Lake, TableSpec, source_table
-from tondo.features.sources import Source
 from tondo.features.stream.conflicts import ConflictFinder
 from tondo.features.stream.message_letters import letter_table
 from tondo.features.stream.screen import Block

@@ -10,10 +10,10 @@ from typing import Any
 
 import pyarrow as pa
 
-from tondo.features.dtypes import to_arrow
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import dead_letter_table
 from tondo.features.offline.lake import TableSpec
-from tondo.features.sources import Source
+from tondo.features.values.dtypes import to_arrow
 
 MESSAGE = "__message"
 """The key under which a row of the log has the columns below."""

@@ -16,13 +16,13 @@ import pyarrow as pa
 
 from tondo.features.algebra.view import ViewAlgebra, event_ids
 from tondo.features.batch.shares import shares
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, FOREVER
 from tondo.features.errors import Conflict, DamagedData, NotFound, TondoError, Unavailable
 from tondo.features.offline.lake import Lake
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineStore, Version
-from tondo.features.sources import Source
 from tondo.features.stream import checkpoint_metadata as metadata
 from tondo.features.stream.attempts import Attempts
 from tondo.features.stream.checkpoint import Checkpoint

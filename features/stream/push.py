@@ -14,15 +14,15 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput, Conflict, Unavailable
-from tondo.features.naming import did_you_mean
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.json_rows import names_of, values_of
 from tondo.features.reading.json_text import may_repeat_keys, parse_json, repeated_keys
 from tondo.features.reading.piece import Piece
 from tondo.features.reading.table import typed
-from tondo.features.sources import Source
 from tondo.features.stream.log import EventLog
+from tondo.features.values.naming import did_you_mean
 
 MAX_EVENTS = 10_000
 MANY = "events"

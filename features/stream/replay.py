@@ -10,8 +10,8 @@ import numpy as np
 
 from tondo.features.algebra.view import event_ids, micros
 from tondo.features.batch.shares import shares
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake
-from tondo.features.sources import Source
 from tondo.features.stream.attempts import Attempts
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.checkpoint_metadata import saved_left_out

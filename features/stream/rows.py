@@ -15,8 +15,8 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import as_list
 from tondo.features.errors import BadInput
+from tondo.features.values.dtypes import as_list
 
 Packed = tuple[bytes, bool]
 """A row as JSON, and whether it has escapes."""

@@ -17,15 +17,15 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, element_of, to_arrow
+from tondo.features.definitions.sources import Source, too_early
 from tondo.features.durations import DAY, duration
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.language.values import checked_value
 from tondo.features.offline.ingest import FILE, REASON
 from tondo.features.offline.lake import OFFSET, PARTITION
-from tondo.features.sources import Source, too_early
 from tondo.features.stream.log import NO_ROW, Event
 from tondo.features.stream.message_letters import MESSAGE, with_messages
+from tondo.features.values.dtypes import DType, element_of, to_arrow
 
 OUTCOMES = ("accepted", "late", "malformed", "refused", "duplicates", "erased")
 """The possible outcomes of an event; each event that is read has exactly one."""

@@ -25,9 +25,9 @@ from typing import NamedTuple
 from zlib import crc32
 
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.files import storage
 from tondo.features.stream.log import NEVER, NO_ROW, Event
 from tondo.features.stream.rows import Packed, unpack_row
+from tondo.features.system.files import storage
 
 HEAD_BYTES = 64
 

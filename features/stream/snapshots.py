@@ -18,8 +18,6 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.files import storage, sync_folder
-from tondo.features.storage import Storage
 from tondo.features.stream.checkpoint import (
     DATA,
     Checkpoint,
@@ -27,6 +25,8 @@ from tondo.features.stream.checkpoint import (
     erase_cells,
     replace_checkpoint,
 )
+from tondo.features.system.files import storage, sync_folder
+from tondo.features.system.storage import Storage
 
 _KEPT = 2
 _RECORD = re.compile(r"(\d{20})-([0-9a-f]{64})")

@@ -9,11 +9,11 @@ from secrets import token_hex
 from time import perf_counter_ns
 from typing import TypeVar
 
-from tondo.features.clock import Clock
-from tondo.features.deadline import Deadline, set_deadline
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
-from tondo.features.request_caller import CALLER
+from tondo.features.system.clock import Clock
+from tondo.features.system.deadline import Deadline, set_deadline
+from tondo.features.system.request_caller import CALLER
 from tondo.serving.admission.lane import Lane, Outcomes
 from tondo.serving.admission.shedding import RANKS, TARGET, LoopLag, Shedding, rank_of
 from tondo.serving.capacity.busy import BUSY

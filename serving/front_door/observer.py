@@ -17,8 +17,8 @@ from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException
 from secrets import token_hex
 
-from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
+from tondo.features.system.clock import Clock
 from tondo.serving.front_door.report import Report
 from tondo.serving.front_door.request_counts import Deployed, RequestCounts
 

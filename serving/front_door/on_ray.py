@@ -10,8 +10,8 @@ import threading
 
 import orjson
 
-from tondo.features.clock import SystemClock
-from tondo.features.ray_internals import SharedValues, prepare_haproxy
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.ray_internals import SharedValues, prepare_haproxy
 from tondo.serving.front_door.observer import Observer
 from tondo.serving.front_door.report import Report
 from tondo.serving.front_door.request_counts import Deployed

@@ -13,8 +13,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import from_arrow, to_arrow
 from tondo.features.errors import BadInput
+from tondo.features.values.dtypes import from_arrow, to_arrow
 from tondo.serving.errors import TooLarge
 from tondo.serving.inputs.body import MAX_BODY, MAX_ROWS, Request, Row
 from tondo.serving.inputs.fields import Field, field, near_names, parse_time

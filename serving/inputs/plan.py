@@ -7,10 +7,10 @@ from dataclasses import dataclass
 from datetime import timedelta
 from operator import or_
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput
 from tondo.features.online import Served
-from tondo.features.plan import ServicePlan
 from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.fields import EPOCH, Field, are_plain, field, read_fields
 

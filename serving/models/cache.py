@@ -18,10 +18,10 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from time import perf_counter_ns
 
-from tondo.features.clock import Clock
-from tondo.features.deadline import current_deadline
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import DeadlinePassed, TondoError
+from tondo.features.system.clock import Clock
+from tondo.features.system.deadline import current_deadline
 from tondo.serving.capacity.cpu_affinity import roam
 from tondo.serving.errors import Overloaded, Unavailable
 from tondo.serving.models.desired import DesiredModel

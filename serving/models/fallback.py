@@ -6,8 +6,8 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from tondo.features.deadline import current_deadline
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
+from tondo.features.system.deadline import current_deadline
 from tondo.serving.errors import DidNotLoad, ServingError, UnknownModel
 from tondo.serving.inputs.body import Request, Row, read_request
 from tondo.serving.inputs.degradation import Degradation, is_blind

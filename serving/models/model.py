@@ -10,10 +10,10 @@ from typing import Any, NamedTuple, Protocol
 import numpy as np
 from numpy.typing import NDArray
 
-from tondo.features.deadline import current_deadline
-from tondo.features.dtypes import DType
 from tondo.features.online import Served
 from tondo.features.online.served import ServedMany
+from tondo.features.system.deadline import current_deadline
+from tondo.features.values.dtypes import DType
 from tondo.serving.arms.split import CURRENT
 from tondo.serving.inputs.degradation import Degradation, degradation_of
 from tondo.serving.inputs.plan import RequestShape

@@ -14,11 +14,11 @@ from functools import partial
 from time import perf_counter, perf_counter_ns
 from typing import TypeVar
 
-from tondo.features.breaker import in_a_thread
-from tondo.features.clock import Clock
-from tondo.features.deadline import current_deadline
 from tondo.features.durations import SECOND
 from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
+from tondo.features.system.breaker import in_a_thread
+from tondo.features.system.clock import Clock
+from tondo.features.system.deadline import current_deadline
 from tondo.serving.arms.split import model_of
 from tondo.serving.inputs.policy import Policies, ServingPolicy
 from tondo.serving.models.model import Check

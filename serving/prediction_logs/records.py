@@ -22,9 +22,9 @@ import numpy as np
 import orjson
 import pyarrow as pa
 
-from tondo.features.dtypes import DType, to_arrow
 from tondo.features.online import Served
 from tondo.features.online.served import ServedMany
+from tondo.features.values.dtypes import DType, to_arrow
 from tondo.serving.inputs.plan import RequestShape, position_data
 from tondo.serving.models.model import Scored, Version
 from tondo.training.package.answer import PREDICTION

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, Protocol
 from urllib.parse import unquote
 
-from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
+from tondo.features.system.clock import Clock
 from tondo.serving.errors import Forbidden, Unauthorized
 from tondo.serving.refusals import UNKNOWN
 from tondo.serving.web.project_keys import matches_in, project_of_key

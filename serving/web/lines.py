@@ -14,9 +14,9 @@ from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
-from tondo.features.deadline import ENDLESS, Deadline
 from tondo.features.durations import SECOND
 from tondo.features.errors import BadInput, DeadlinePassed
+from tondo.features.system.deadline import ENDLESS, Deadline
 from tondo.serving.admission import TIMEOUT, Admitted, headers_of
 from tondo.serving.errors import Overloaded
 from tondo.serving.handler import RequestHandler

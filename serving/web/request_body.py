@@ -9,8 +9,8 @@ import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, MutableMapping
 from typing import Any, TypeVar
 
-from tondo.features.deadline import Deadline
 from tondo.features.errors import BadInput
+from tondo.features.system.deadline import Deadline
 from tondo.serving.errors import Overloaded
 from tondo.serving.inputs.body import MAX_BODY, too_large
 

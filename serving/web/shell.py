@@ -17,8 +17,8 @@ from typing import Any, Protocol
 
 import orjson
 
-from tondo.features.deadline import ENDLESS, current_deadline, set_deadline
 from tondo.features.errors import TondoError
+from tondo.features.system.deadline import ENDLESS, current_deadline, set_deadline
 from tondo.serving.admission.admission import DIRECT
 from tondo.serving.capacity.busy import BUSY, CAME
 from tondo.serving.errors import NotFound, Overloaded

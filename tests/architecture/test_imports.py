@@ -31,8 +31,8 @@ NETWORKS = ("epochs", "networks", "text", "torch")
 # Drivers and frameworks, each in the one file or folder that speaks to them.
 ONLY_HERE_MAY = {
     "features/on_ray": {"ray"},
-    "features/ray_internals": {"ray"},
-    "features/yaml_text": {"yaml"},
+    "features/system/ray_internals": {"ray"},
+    "features/values/yaml_text": {"yaml"},
     "features/offline/iceberg": {"pyiceberg", "sqlalchemy"},
     "features/outside/delta": {"deltalake"},
     "features/outside/iceberg": {"pyiceberg"},
@@ -49,7 +49,7 @@ ONLY_HERE_MAY = {
     "features/stream/kafka/": {"confluent_kafka"},
     "features/stream/topics/": {"confluent_kafka", "fastavro", "google"},
     "features/stream/redis/": {"redis"},
-    "features/redis_server": {"redis"},
+    "features/system/redis_server": {"redis"},
     "training/on_ray": {"ray", "xgboost"},
     "training/trainers/lightgbm": {"lightgbm"},
     "training/trainers/sklearn": {"sklearn"},
@@ -167,7 +167,7 @@ def test_one_file_uses_internals_of_ray(modules: list[Any]) -> None:
         r"\bray\.(\w+\.)*(_|experimental)|\b_internal(_kv)?\b|\b_get_global_client"
     )
     using = [module.path for module in modules if internal.search(module.text)]
-    assert using == ["features/ray_internals.py"]
+    assert using == ["features/system/ray_internals.py"]
 
 
 def test_nothing_is_pickled(all_modules: list[Any]) -> None:
@@ -205,7 +205,7 @@ def test_only_compose_chooses_implementations(modules: list[Any]) -> None:
         ("tondo", ["typing", "pathlib", "numpy", "tondo.features"]),
         ("tondo.features", ["ray", "lmdb", "pyiceberg", "xgboost", "torch"]),
         (
-            "tondo.features.library, tondo.features.plan, tondo.features.serial",
+            "tondo.features.definitions.library, tondo.features.definitions.serial",
             ["ray", "lmdb", "pyiceberg"],
         ),
         ("tondo.training.gallery", ["ray", "torch", "xgboost", "matplotlib"]),

@@ -38,7 +38,7 @@ def test_every_source_folder_belongs_to_a_suite(checkout):
 def test_all_tests_are_where_the_suites_look(checkout):
     """The tests in templates belong to users' projects, and view_test.py is source."""
     everywhere = checkout.test_files(replace(SUITES[QUICK], files=["*"]))
-    elsewhere = ["examples/templates", "features/view_test.py"]
+    elsewhere = ["examples/templates", "features/batch/view_test.py"]
     assert [file for file in everywhere if not matches(file, ["tests", *elsewhere])] == []
 
 

@@ -23,9 +23,9 @@ from hypothesis import given, settings
 from tests.contracts import event_log as promises
 from tests.contracts import event_log_erasure as erasure_promises
 from tests.contracts.event_log import Place, closed_afterwards, numbered
-from tondo.features.clock import Clock, SystemClock
 from tondo.features.errors import BadInput, Conflict, Unavailable
 from tondo.features.stream.log import Event, EventLog
+from tondo.features.system.clock import Clock, SystemClock
 from tondo.features.testing import ManualClock
 
 TIMEOUT_S = 3.0

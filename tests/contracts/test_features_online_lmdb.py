@@ -15,7 +15,7 @@ import pytest
 from tondo.features.errors import DamagedData, NotFound, Unavailable
 from tondo.features.online.lmdb import CopiedStore, LmdbStore, share
 from tondo.features.online.store import Found, Head, Version
-from tondo.features.storage import folder_on_disk
+from tondo.features.system.storage import folder_on_disk
 
 ROOT = Path(__file__).resolve().parents[2]
 VIEW = "carrier@1a2b3c"

@@ -27,8 +27,8 @@ from tests.servers.faulty_storage import (
 from tests.servers.google_storage import GoogleStorage
 from tests.servers.storage import StorageServer, storage_server
 from tondo.features.errors import Unavailable
-from tondo.features.offline import lake_files
-from tondo.features.storage import open_storage
+from tondo.features.system import lake_files
+from tondo.features.system.storage import open_storage
 from tondo.training.stored import NearCopies, StoredFolders
 
 pytestmark = pytest.mark.thorough
@@ -154,7 +154,7 @@ def test_a_writer_that_is_killed_costs_nothing(
     """What it leaves is not taken for a file, and the next writer stores all of it."""
     written.change(b"2")
     faulty.writes = HELD
-    program = f"import sys; from tondo.features.storage import open_storage\n{work}"
+    program = f"import sys; from tondo.features.system.storage import open_storage\n{work}"
     command = [sys.executable, "-c", program, written.url, str(tmp_path)]
     with subprocess.Popen(command, cwd=ROOT, env={**os.environ, "PYTHONPATH": str(ROOT)}) as writer:
         assert faulty.held.wait(120)

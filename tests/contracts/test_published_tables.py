@@ -19,7 +19,6 @@ from requests import Timeout
 from tests.ports import free_port
 from tests.servers.iceberg import rest_catalog
 from tests.servers.storage import StorageServer
-from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake, catalogs
 from tondo.features.offline.iceberg.catalogs import catalog_called
 from tondo.features.offline.iceberg.files import files_below, remove
@@ -27,6 +26,7 @@ from tondo.features.offline.iceberg.publishing import Publisher
 from tondo.features.offline.lake import Condition, TableSpec
 from tondo.features.offline.lake_place import LakePlace
 from tondo.features.offline.upkeep import Verdict
+from tondo.features.system.clock import SystemClock
 
 PLAIN = TableSpec("lake.plain", pa.schema([("key", pa.string()), ("number", pa.int64())]))
 WIDER = TableSpec(PLAIN.name, PLAIN.schema.append(pa.field("value", pa.float64())))

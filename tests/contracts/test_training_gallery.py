@@ -424,7 +424,7 @@ KILLED_AT = ["INSERT INTO versions", "INSERT INTO facts", "INSERT INTO audit", "
 CREATOR = """
 import os, signal, sys
 from pathlib import Path
-from tondo.features.clock import SystemClock
+from tondo.features.system.clock import SystemClock
 from tondo.training.gallery import Metric, ModelVersion, SqliteGallery
 
 path, statement = Path(sys.argv[1]), sys.argv[2]

@@ -24,13 +24,13 @@ from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.processors import node_id, start_worker
 from tondo.features import FeatureView, col, count
+from tondo.features.definitions.library import resolve
 from tondo.features.durations import HOUR
-from tondo.features.keys import key_bytes
 from tondo.features.offline.lake import OFFSET
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import Version
-from tondo.features.plan import resolve
 from tondo.features.testing import ManualClock
+from tondo.features.values.keys import key_bytes
 
 pytestmark = pytest.mark.usefixtures("ray_session")
 

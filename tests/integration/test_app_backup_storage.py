@@ -15,7 +15,7 @@ from tests.unit.test_app_erasure import ERASE, KEY, before, held, platform
 from tondo.app.backup.service.copying import read_digests
 from tondo.app.backup.service.stored import fetched
 from tondo.app.installation.compose import Platform
-from tondo.features.storage import open_storage
+from tondo.features.system.storage import open_storage
 
 __all__ = ["before", "platform", "shop"]  # fixtures
 

@@ -12,7 +12,7 @@ from tests.servers.storage import StorageServer
 from tondo.app.backup.service.standby import Standby, is_kept, take_over
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
-from tondo.features.storage import open_storage
+from tondo.features.system.storage import open_storage
 
 SERVERS = {
     "TONDO_STATE_URL": "postgresql://tondo@db.example.com/tondo",

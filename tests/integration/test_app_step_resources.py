@@ -13,7 +13,7 @@ from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.apart_steps import ApartSteps
 from tondo.app.runs.service.cluster_fit import check_fit, nodes_of
 from tondo.features import minutes
-from tondo.features.compute_time import counted
+from tondo.features.system.compute_time import counted
 from tondo.features.testing import ManualClock
 from tondo.training.canvas import Resources
 from tondo.training.dataset import TrainingFrame

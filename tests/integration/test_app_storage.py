@@ -21,9 +21,9 @@ from tests.unit.conftest import Exporter
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.installation.compose import open_platform
 from tondo.features.durations import HOUR
-from tondo.features.storage import open_storage
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.snapshots import Snapshots
+from tondo.features.system.storage import open_storage
 from tondo.serving.models.desired import DesiredModel, DesiredState
 from tondo.training.artifacts import LocalArtifacts
 

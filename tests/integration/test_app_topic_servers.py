@@ -13,7 +13,6 @@ from tests.installation import assert_eventually
 from tests.memory_topic import AT, SOURCE
 from tests.servers.kafka import kafka_server
 from tondo.actors.online.feeding import Feeding
-from tondo.features.clock import SystemClock
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.kafka.connection import Access, Connection
@@ -22,6 +21,7 @@ from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import History
 from tondo.features.stream.topics.reader import TopicReader
+from tondo.features.system.clock import SystemClock
 
 pytestmark = pytest.mark.kafka
 

@@ -21,7 +21,6 @@ from tests.servers.postgres import PostgresServer
 from tests.topic_messages import conversion, micros
 from tondo.features import Entity, FeatureView, Source, col, count, mean
 from tondo.features import sum as total
-from tondo.features.clock import SystemClock
 from tondo.features.errors import NotFound, Unavailable
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog
@@ -32,6 +31,7 @@ from tondo.features.stream.topics.decoding import decoder
 from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import History
 from tondo.features.stream.topics.reader import TopicReader
+from tondo.features.system.clock import SystemClock
 
 pytestmark = [pytest.mark.kafka, pytest.mark.thorough]
 Shop = tuple[KafkaServer, psycopg.Connection[Any]]

@@ -32,12 +32,12 @@ from tondo.features import (
     resolve,
     stddev,
 )
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput, NotFound
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_local
 from tondo.features.on_ray import ingest_on_ray, join_on_ray
-from tondo.features.plan import ServicePlan
 from tondo.features.testing import ManualClock
 
 pytestmark = pytest.mark.usefixtures("ray_session")

@@ -28,9 +28,9 @@ from tondo.app.diagnostics.service.doctor import examine
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.installation.actor_names import cache_actors
 from tondo.app.installation.compose import Platform
-from tondo.features.clock import SystemClock
+from tondo.features.definitions.serial import to_data
 from tondo.features.durations import SECOND
-from tondo.features.serial import to_data
+from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 from tondo.serving.models.desired import DesiredState
 

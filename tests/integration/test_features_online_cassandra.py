@@ -25,7 +25,6 @@ from tests.online_promises import (
 )
 from tests.online_scripts import VIEWS, Script, run_beside, scripts
 from tests.servers.cassandra import DATA_CENTRE, CassandraNode
-from tondo.features.clock import SystemClock
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.cassandra.cells import Kept, new_tail
@@ -33,6 +32,7 @@ from tondo.features.online.cassandra.ledger import Part
 from tondo.features.online.catalog import with_head
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Found, Head, OnlineStore, Version
+from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 
 pytestmark = [pytest.mark.cassandra, pytest.mark.timeout(600)]

@@ -28,11 +28,11 @@ from tests.servers.cassandra import (
     start_together,
     until_agreed,
 )
-from tondo.features.clock import SystemClock
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.cassandra.connection import answers
 from tondo.features.online.store import Head
+from tondo.features.system.clock import SystemClock
 
 pytestmark = [pytest.mark.cassandra, pytest.mark.timeout(900)]
 

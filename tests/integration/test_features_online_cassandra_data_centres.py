@@ -20,9 +20,9 @@ from tests.online_load import (
 )
 from tests.online_promises import VIEW
 from tests.servers.cassandra import CassandraNode, cassandra_nodes, until_agreed
-from tondo.features.clock import SystemClock
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
+from tondo.features.system.clock import SystemClock
 
 pytestmark = [pytest.mark.cassandra, pytest.mark.timeout(900)]
 

@@ -28,7 +28,7 @@ from tests.gateway_world import (
 from tests.ports import free_ports
 from tests.servers.process import ServerProcess
 from tests.servers.redis import redis_server
-from tondo.features.ray_internals import with_rules
+from tondo.features.system.ray_internals import with_rules
 from tondo.genai_gateway.clock import ManualClock, SystemClock
 from tondo.genai_gateway.money.redis import RedisLedger, RedisPlace
 from tondo.genai_gateway.money.sqlite import LEASE

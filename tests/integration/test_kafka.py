@@ -26,12 +26,12 @@ from tests.installation import assert_eventually
 from tests.servers.kafka import PASSWORD, USER, KafkaServer, kafka_server
 from tondo.app.installation.compose import kafka_log
 from tondo.app.installation.settings import load_settings
-from tondo.features.clock import SystemClock
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.stream.frames import framed, new_append
 from tondo.features.stream.kafka import KafkaLog
 from tondo.features.stream.kafka.erasure import Erasure
 from tondo.features.stream.log import EventLog
+from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 
 pytestmark = pytest.mark.kafka

@@ -17,7 +17,6 @@ import redis
 from tests.contracts.event_log import Make, Place, clock, log, numbered
 from tests.contracts.event_log_erasure import *  # noqa: F403
 from tests.servers.redis import RedisCluster, RedisServer, redis_cluster
-from tondo.features.clock import SystemClock
 from tondo.features.durations import SECOND
 from tondo.features.errors import Unavailable
 from tondo.features.online.redis import (
@@ -30,6 +29,7 @@ from tondo.features.online.redis import (
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.redis import RedisLog
 from tondo.features.stream.redis.servers import Servers
+from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.money.redis import RedisLedger, RedisPlace

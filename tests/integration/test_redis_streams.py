@@ -20,10 +20,10 @@ from tests.contracts.event_log_servers import *  # noqa: F403
 from tests.contracts.event_log_servers import TIMEOUT_S, Mortal, OpenLog
 from tests.installation import assert_eventually
 from tests.servers.redis import GuardedRedis, RedisServer, redis_server
-from tondo.features.clock import SystemClock
 from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.stream.redis import RedisLog
 from tondo.features.stream.redis.erasure import StreamErasure
+from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 
 pytestmark = pytest.mark.redis

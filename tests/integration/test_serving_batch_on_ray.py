@@ -18,7 +18,7 @@ from tondo.app.installation.cluster import Cluster, write_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.features.offline import outputs
-from tondo.features.storage import Storage
+from tondo.features.system.storage import Storage
 from tondo.training.gallery import ModelVersion
 
 __all__ = ["platform", "version"]

@@ -27,10 +27,9 @@ from tondo.app.data.service.outage_snapshots import is_due, take
 from tondo.app.erasure.service.job import erase, subject_of
 from tondo.app.installation.compose import Platform
 from tondo.features import FeatureService
-from tondo.features.clock import SystemClock
-from tondo.features.library import Library
-from tondo.features.plan import resolve
-from tondo.features.serial import to_data
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.serial import to_data
+from tondo.features.system.clock import SystemClock
 from tondo.serving.inputs.policy import ServingPolicy, by_model
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState

@@ -21,9 +21,9 @@ import pytest
 from tests.installation import assert_eventually, wait_until
 from tests.ports import free_port
 from tests.servers.process import missing
-from tondo.features.clock import SystemClock
 from tondo.features.durations import MILLISECOND, SECOND
-from tondo.features.ray_internals import with_rules
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.ray_internals import with_rules
 from tondo.serving.front_door.observer import Observer
 
 DEPLOYED = {"fraud": 50 * MILLISECOND, "a b": 50 * MILLISECOND, "patient": 60 * SECOND}

@@ -21,7 +21,7 @@ import pytest
 from tests.installation import wait_until
 from tests.ports import free_port
 from tests.servers.process import ServerProcess, missing
-from tondo.features.ray_internals import with_rules
+from tondo.features.system.ray_internals import with_rules
 from tondo.serving.environment import serve_environment
 
 MODELS = [f"team{i % 7}.model_{i}" for i in range(400)]

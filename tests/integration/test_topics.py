@@ -25,7 +25,6 @@ from tests.installation import assert_eventually
 from tests.servers.kafka import KafkaServer, kafka_server
 from tests.servers.schema_registry import SchemaRegistry, schema_registry
 from tondo.features import Source
-from tondo.features.clock import SystemClock
 from tondo.features.errors import Unavailable
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog
@@ -36,6 +35,7 @@ from tondo.features.stream.topics.decoding import Registry, decoder
 from tondo.features.stream.topics.feed import TopicFeed
 from tondo.features.stream.topics.history import History
 from tondo.features.stream.topics.reader import TopicReader
+from tondo.features.system.clock import SystemClock
 
 pytestmark = pytest.mark.kafka
 SCHEMA = {"order_id": int, "customer": str, "amount": float, "at": datetime}

@@ -17,8 +17,8 @@ import ray
 from tests.installation import wait_until
 from tests.killed_search import made_job
 from tests.killed_training import KilledTraining, attempts_of
-from tondo.features.compute_time import counted
-from tondo.features.ray_internals import is_draining, lean_trainer
+from tondo.features.system.compute_time import counted
+from tondo.features.system.ray_internals import is_draining, lean_trainer
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray import RayTrainer
 from tondo.training.on_ray.checkpoint_index import INDEX

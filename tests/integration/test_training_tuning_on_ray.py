@@ -10,8 +10,8 @@ from ray.tune import PlacementGroupFactory
 
 from tests.killed_search import made_job
 from tests.unit.test_training_tuning import assert_can_be_trained_again
-from tondo.features.clock import SystemClock
-from tondo.features.compute_time import counted
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.compute_time import counted
 from tondo.training.progress import silent
 from tondo.training.trainers.port import TrainingJob
 from tondo.training.trainers.xgboost import LocalTrainer

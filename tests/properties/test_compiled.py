@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.features.compiled import native
-from tondo.features.keys import key_bytes, key_reader
 from tondo.features.online import views
+from tondo.features.values.keys import key_bytes, key_reader
 from tondo.training.package import columns
 
 KEYS = st.one_of(st.none(), st.booleans(), st.text(max_size=300), st.integers(-(2**63), 2**63 - 1))

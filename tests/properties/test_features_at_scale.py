@@ -40,19 +40,18 @@ from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.kernel import AS_OF, features_as_of
 from tondo.features.batch.shares import shares
-from tondo.features.dtypes import to_arrow
-from tondo.features.keys import key_bytes
-from tondo.features.library import Library
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.plan import resolve
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.testing import ManualClock
-from tondo.features.view_test import events_table
+from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.keys import key_bytes
 
 EVENTS, ENTITIES, QUESTIONS, TURNS, CUT, SAMPLED = 10_000, 150, 300, 10, 7, 5
 START, SECOND = 1_700_000_000_000_000, 1_000_000

@@ -39,11 +39,11 @@ from tondo.features.algebra.state import EntityState, OpenCell
 from tondo.features.algebra.values import Value, aggregate
 from tondo.features.algebra.view import Row, ViewAlgebra, counting
 from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.dtypes import to_arrow
-from tondo.features.keys import key_bytes
-from tondo.features.plan import ViewPlan
-from tondo.features.view_test import events_table
-from tondo.features.windows import window_start
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.keys import key_bytes
+from tondo.features.values.windows import window_start
 
 SCHEMA = {
     "a": str,

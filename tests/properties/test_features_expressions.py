@@ -11,7 +11,6 @@ import pyarrow as pa
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tondo.features.dtypes import to_arrow
 from tondo.features.errors import DefinitionError, ValueStateError
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.compile_row import compile_row
@@ -26,6 +25,7 @@ from tondo.features.language.expressions import (
     when,
 )
 from tondo.features.language.types import infer
+from tondo.features.values.dtypes import to_arrow
 
 SCHEMA = {
     "b": "bool",

@@ -38,14 +38,14 @@ from tondo.features import (
 from tondo.features import max as greatest
 from tondo.features import sum as total
 from tondo.features.batch.join import join_in_memory
-from tondo.features.dtypes import to_arrow
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.buckets import bucket_of
 from tondo.features.offline.events import EventFile, EventFiles
 from tondo.features.offline.join import in_this_process
 from tondo.features.offline.join_work import Job
 from tondo.features.offline.staged_join import staged_join
-from tondo.features.plan import ServicePlan
-from tondo.features.view_test import events_table
+from tondo.features.values.dtypes import to_arrow
 
 MICROS = pa.timestamp("us", tz="UTC")
 SCHEMA = {"a": str, "b": int, "x": float, "n": int, "s": str, "seq": int, "id": str,

@@ -28,7 +28,9 @@ from tondo.features import (
     ref,
 )
 from tondo.features import sum as total
-from tondo.features.library import Library
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline import events as tables
 from tondo.features.offline import join, joined_events
 from tondo.features.offline.iceberg import IcebergLake
@@ -39,9 +41,7 @@ from tondo.features.online.consistency import AT
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.plan import ServicePlan, resolve
 from tondo.features.testing import ManualClock
-from tondo.features.view_test import events_table
 
 Event = dict[str, Any]
 TIMED = {"id": str, "at": "time", "known": "time"}

@@ -16,7 +16,9 @@ from tests.memory_log import MemoryLog
 from tests.oracle import joined
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, last, mean, ref
 from tondo.features import sum as total
-from tondo.features.library import Library
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import OFFSET, PARTITION, source_table
 from tondo.features.offline.memory import MemoryLake
@@ -26,11 +28,9 @@ from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.rejoined import rejoined
 from tondo.features.online.store import Version
-from tondo.features.plan import ServicePlan, resolve
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.testing import ManualClock
-from tondo.features.view_test import events_table
 
 START = 1_000_000
 Event = dict[str, Any]

@@ -14,12 +14,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.features import Source
+from tondo.features.batch.view_test import events_table
 from tondo.features.offline import known_rows as known_rows_module
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.known_rows import NumberSet, known_rows, row_digests
 from tondo.features.offline.lake import Lake, source_table
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.view_test import events_table
 
 SCHEMA = {"id": str, "line": int, "x": float, "paid": bool, "at": "time"}
 TEXTS = st.one_of(st.none(), st.sampled_from(["", "\0", "a", "a\0", "é", "12345678", "123456789"]))

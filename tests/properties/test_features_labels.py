@@ -24,13 +24,13 @@ from tondo.features import (
     last,
     resolve,
 )
+from tondo.features.batch.view_test import events_table
 from tondo.features.durations import DAY, MILLISECOND
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.offline.join import local_join
 from tondo.features.offline.labels import Label, label_plan, write_labelled
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.view_test import events_table
 
 
 def moments(first: int, last: int) -> st.SearchStrategy[int]:

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tondo.features.algebra.lists import packed, unpacker
-from tondo.features.dtypes import to_arrow
+from tondo.features.values.dtypes import to_arrow
 
 INT64 = st.integers(-(2**63), 2**63 - 1)
 ITEMS: dict[str, st.SearchStrategy[Any]] = {

@@ -25,9 +25,9 @@ from hypothesis.stateful import (
 from tondo.features import Entity, FeatureView, Source, col, last
 from tondo.features.algebra.fact_rows import whole_facts
 from tondo.features.algebra.view import counting
+from tondo.features.definitions.facts import HELD_SINCE
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import BadInput
-from tondo.features.facts import HELD_SINCE
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ALL_TIME, IngestReport, ingest, replace_range
 from tondo.features.offline.memory import MemoryLake

@@ -19,11 +19,11 @@ from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra, counting
 from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.dtypes import to_arrow
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.plan import ViewPlan
 from tondo.features.errors import DefinitionError
-from tondo.features.keys import key_bytes
-from tondo.features.plan import ViewPlan
-from tondo.features.view_test import events_table
+from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.keys import key_bytes
 
 SCHEMA = {"k": str, "x": float, "n": int, "flag": bool, "at": "time", "known": "time", "was": bool}
 ORDERS = Source("orders", table="lake.orders", event_time="at", available_at="known",

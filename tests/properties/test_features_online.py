@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from tests.history import REQUESTS, TIMES, Event, History, histories, plain, same, spine_of
 from tests.oracle import answer
+from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.join import join_table
 from tondo.features.online import Position, Served
 from tondo.features.online.consistency import AT
 from tondo.features.online.reader import FeatureReader
-from tondo.features.plan import ViewPlan
 from tondo.features.testing import ManualClock
 
 CUTS = st.tuples(st.integers(10_000, 16_000), st.integers(16_000, 24_000))

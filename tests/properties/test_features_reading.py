@@ -21,12 +21,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.workbooks import write_workbook
-from tondo.features.dtypes import to_arrow
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview
 from tondo.features.reading.table import TypedRows, WholeFiles
+from tondo.features.values.dtypes import to_arrow
 
 SCHEMA = {
     "id": "str",

@@ -18,11 +18,11 @@ from tests.history import (
     spine_of,
     stream_source,
 )
+from tondo.features.definitions.plan import ServicePlan, select_outputs
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.offline.join import join_table
 from tondo.features.online.consistency import AT
 from tondo.features.online.reader import FeatureReader
-from tondo.features.plan import ServicePlan, select_outputs
-from tondo.features.serial import from_data, to_data
 from tondo.features.testing import ManualClock
 
 NOW = 25_000

@@ -12,7 +12,7 @@ from tondo.features import Entity, FeatureView, Source, count, hours
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra, counting
 from tondo.features.batch.shares import shares
-from tondo.features.view_test import events_table
+from tondo.features.batch.view_test import events_table
 
 
 def one_by_one(algebra: ViewAlgebra, table: Any) -> dict[bytes, EntityState]:

@@ -22,21 +22,21 @@ from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.dtypes import to_arrow
-from tondo.features.keys import key_bytes
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.ingest import REASON
 from tondo.features.offline.lake import OFFSET, PARTITION, source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Version
-from tondo.features.plan import ViewPlan
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.stream.screen import OUTCOMES
 from tondo.features.stream.snapshots import Snapshots, open_checkpoint
 from tondo.features.testing import ManualClock
-from tondo.features.view_test import events_table
+from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.keys import key_bytes
 from tondo.training.artifacts import LocalArtifacts
 
 START = 1_000_000

@@ -27,11 +27,11 @@ from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.errors import Conflict
-from tondo.features.keys import key_bytes
 from tondo.features.offline.lake import OFFSET, source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.store import Version
+from tondo.features.values.keys import key_bytes
 
 HOUR = 3_600_000_000
 

@@ -19,9 +19,9 @@ from tests.conftest import Tondo
 from tondo.app.data.service.load_lock import id_lock
 from tondo.app.installation.compose import open_platform
 from tondo.features import DefinitionError, Expect, Source, col
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
-from tondo.features.serial import from_data, to_data
 
 NOW = 1_735_689_600_000_000
 SCHEMA = {"at": "time", "amount": int, "id": int, "line": int, "order": str}

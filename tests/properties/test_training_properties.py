@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from tests.learnable_flights import flights_plan
 from tondo.features import col, when
-from tondo.features.plan import OutputFeature, ServicePlan
+from tondo.features.definitions.plan import OutputFeature, ServicePlan
 from tondo.training import scores
 from tondo.training.package import (
     bins_of,

@@ -21,9 +21,8 @@ import pytest
 from tests.oracle import joined
 from tondo.app.cli import run
 from tondo.app.projects.service.loading.paths import load_library
-from tondo.features.dtypes import to_arrow
-from tondo.features.library import Library
-from tondo.features.plan import resolve
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.values.dtypes import to_arrow
 
 ROOT = Path(__file__).resolve().parents[2]
 MICROS = pa.timestamp("us", tz="UTC")

@@ -149,7 +149,7 @@ def test_a_package_of_somebody_elses_stays_theirs(python: str, tmp_path: Path) -
         "import features, training.canvas, tondo.features, tondo.training.canvas as canvas\n"
         "print(features.OWNER, training.canvas is canvas, tondo.features.Entity.__module__)"
     )
-    assert _run(python, code, tmp_path) == "somebody else True tondo.features.sources"
+    assert _run(python, code, tmp_path) == "somebody else True tondo.features.definitions.sources"
 
 
 def test_only_what_a_command_needs_is_installed(python: str, tmp_path: Path) -> None:

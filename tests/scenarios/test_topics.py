@@ -12,7 +12,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from tests.installation import Installation, assert_eventually
 from tests.scenarios.support import RECOVERY_S, kill
 from tests.servers.kafka import kafka_server
-from tondo.features.clock import SystemClock
+from tondo.features.system.clock import SystemClock
 
 pytestmark = [
     pytest.mark.kafka,

@@ -17,11 +17,11 @@ from typing import Any
 from tests.memory_log import MemoryLog
 from tests.servers.kafka import kafka_server
 from tests.servers.redis import redis_server
-from tondo.features.clock import SystemClock
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.kafka import KafkaLog
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.redis import RedisLog
+from tondo.features.system.clock import SystemClock
 
 _SIZES = {1: 300, 100: 30_000, 10_000: 200_000}
 """Rows of one append, and how many rows in all."""

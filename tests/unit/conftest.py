@@ -22,10 +22,10 @@ import pytest
 from tests.conftest import Tondo
 from tests.learnable_flights import START, flights_plan
 from tests.loopback import on_port
-from tondo.features.deadline import ENDLESS, set_deadline
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.online import Position, Served
-from tondo.features.request_caller import CALLER
+from tondo.features.system.deadline import ENDLESS, set_deadline
+from tondo.features.system.request_caller import CALLER
 from tondo.features.testing import ManualClock
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.logs import REQUEST_ID, JsonFormatter

@@ -14,8 +14,8 @@ from tests.learnable_flights import MINUTE, START
 from tests.trained import tried_here
 from tests.unit.conftest import create_table, times
 from tondo.app.installation.compose import open_platform
+from tondo.features.definitions.library import resolve
 from tondo.features.offline.join import join_table
-from tondo.features.plan import resolve
 from tondo.serving.prediction_logs.buffer import table_name
 
 pytestmark = pytest.mark.usefixtures("no_plots")

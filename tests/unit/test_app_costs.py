@@ -12,7 +12,7 @@ from tests.conftest import Tondo
 from tests.released_home import unpacked
 from tondo.app.installation.settings import TrainingSettings
 from tondo.app.runs.service.costs import cost_of
-from tondo.features.compute_time import ComputeTime, Meter, count, measured
+from tondo.features.system.compute_time import ComputeTime, Meter, count, measured
 
 pytestmark = pytest.mark.usefixtures("no_plots")
 

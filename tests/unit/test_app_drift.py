@@ -46,10 +46,10 @@ from tondo.app.projects.service.loading.paths import load_path
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.runs.service.served_training import versions_that_read
 from tondo.app.runs.service.training import run_here
+from tondo.features.definitions.library import resolve
 from tondo.features.durations import days, hours
 from tondo.features.offline.join import join_table
 from tondo.features.online import Served
-from tondo.features.plan import resolve
 from tondo.features.testing import ManualClock
 from tondo.serving import on_ray
 from tondo.serving.inputs.degradation import degradation_of

@@ -48,8 +48,7 @@ from tondo.app.erasure.service.places import checkpoint_of
 from tondo.app.erasure.service.survey import SubjectEvents
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.features.keys import key_bytes
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.ingest import REPLACED
 from tondo.features.offline.training_set import (
     build_training_set,
@@ -57,7 +56,6 @@ from tondo.features.offline.training_set import (
     local_join,
     rebuild,
 )
-from tondo.features.plan import resolve
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.checkpoint_metadata import (
     QUARANTINE,
@@ -65,6 +63,7 @@ from tondo.features.stream.checkpoint_metadata import (
     saved_quarantine,
 )
 from tondo.features.stream.snapshots import Snapshots
+from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.artifacts import LocalArtifacts
 

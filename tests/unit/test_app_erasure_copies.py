@@ -25,10 +25,10 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.models.service.batch_predictions import predict_rows
 from tondo.app.runs.service.rows import RowSource
 from tondo.features import Entity, FeatureService, RequestView, col, hours
+from tondo.features.definitions.library import resolve
 from tondo.features.offline.labels import Label
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.training_set import load_training_set
-from tondo.features.plan import resolve
 from tondo.training import CanvasModel, Spine, TimeSplit
 from tondo.training.caching.cache import StepCache
 from tondo.training.gallery import ModelVersion

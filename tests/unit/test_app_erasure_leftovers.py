@@ -20,13 +20,12 @@ from tondo.app.erasure.policy.matching import KeyMatcher, Match
 from tondo.app.installation.audit_log.record import PLATFORM, put_on_record, recorded_changes
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.features import Entity, FeatureService, FeatureView, col, count, histogram, last
-from tondo.features.keys import key_bytes
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.subject import Subject
 from tondo.features.offline.lake import TableSpec
 from tondo.features.offline.training_set import TrainingSet, build_training_set
 from tondo.features.online.materialize import materialize
-from tondo.features.plan import resolve
-from tondo.features.subject import Subject
+from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.serving.prediction_logs.records import read_batch
 

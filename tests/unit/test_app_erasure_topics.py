@@ -19,8 +19,8 @@ from tondo.app.installation.compose import platform_at
 from tondo.app.streams.service import feeds
 from tondo.app.streams.service.processors import processors_here
 from tondo.features import Entity
+from tondo.features.definitions.subject import Subject
 from tondo.features.stream.topics.conversion import Message
-from tondo.features.subject import Subject
 
 DEFINITIONS = """
 from datetime import datetime

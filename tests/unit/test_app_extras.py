@@ -17,7 +17,7 @@ from tondo.app.diagnostics.service.doctor import _extras
 from tondo.app.errors import DefinitionError
 from tondo.app.installation.compose import open_platform
 from tondo.app.projects.service.loading.paths import load_path
-from tondo.features.extras import EXTRAS, install_hint
+from tondo.features.system.extras import EXTRAS, install_hint
 
 WITHOUT = """
 import sys

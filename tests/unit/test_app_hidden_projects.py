@@ -26,8 +26,8 @@ from tondo.app.projects import operations
 from tondo.app.resources import operations as resource_operations
 from tondo.app.runs.service.run_ids import allocate_run_id
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import source_table
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.errors import Forbidden
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 from tondo.training.gallery import ModelVersion

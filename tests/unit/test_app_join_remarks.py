@@ -15,12 +15,12 @@ import pytest
 
 import tondo
 from tondo.app.installation.compose import open_platform
+from tondo.features.definitions.library import resolve
 from tondo.features.errors import BadInput
 from tondo.features.offline import staged_join
 from tondo.features.offline.dated_spine import Dates, write_dated_spine
 from tondo.features.offline.join import in_this_process, run_join
 from tondo.features.offline.spine import spine_parts
-from tondo.features.plan import resolve
 
 START = datetime(2025, 3, 1, tzinfo=UTC)
 END = START + timedelta(days=90)

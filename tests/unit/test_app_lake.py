@@ -17,9 +17,9 @@ from tondo.app.catalog.resources import make
 from tondo.app.data.service.lake import maintain, needed_snapshots, tables
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.times import written
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY
 from tondo.features.errors import NotFound
-from tondo.features.library import Library
 from tondo.features.offline.training_set import (
     build_training_set,
     load_training_set,
@@ -27,7 +27,6 @@ from tondo.features.offline.training_set import (
     rebuild,
 )
 from tondo.features.online.materialize import materialize
-from tondo.features.plan import resolve
 from tondo.features.testing import ManualClock
 
 HEADER = "card,amount,paid_at\n"

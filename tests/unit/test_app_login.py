@@ -18,8 +18,8 @@ from tondo.app.access.login import bearer, sign_in, signed_in
 from tondo.app.access.login.client import Client, Offer
 from tondo.app.access.login.flows import by_device
 from tondo.app.access.single_sign_on import Person, SingleSignOn, sign_on_info
-from tondo.features.clock import SystemClock
 from tondo.features.durations import HOUR, SECOND
+from tondo.features.system.clock import SystemClock
 from tondo.features.testing import ManualClock
 from tondo.serving.errors import Unauthorized
 

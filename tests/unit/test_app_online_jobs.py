@@ -35,17 +35,17 @@ from tondo.features import (
 from tondo.features import sum as total
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
-from tondo.features.dtypes import to_arrow
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import HOUR, MINUTE
 from tondo.features.errors import BadInput
-from tondo.features.library import Library
 from tondo.features.offline.lake import source_table
 from tondo.features.online.materialize import view_id
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Head
-from tondo.features.plan import ServicePlan, resolve
 from tondo.features.testing import ManualClock
-from tondo.features.view_test import events_table
+from tondo.features.values.dtypes import to_arrow
 from tondo.serving.inputs.degradation import degradation_of
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import LoadedModel, Scored, Version

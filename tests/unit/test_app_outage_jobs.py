@@ -12,8 +12,8 @@ from tondo.app.catalog.resources import Status, make, of_definition
 from tondo.app.control.plan import plan
 from tondo.app.data.service.outage_snapshots import is_due, take
 from tondo.features import FeatureService, count
-from tondo.features.definitions import Definition
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.views import Definition
 from tondo.features.offline.lake import source_table
 from tondo.features.online.materialize import view_id
 from tondo.training.gallery import Lineage, ModelVersion

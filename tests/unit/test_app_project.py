@@ -16,7 +16,7 @@ from tondo.app.projects.service.loading.paths import (
     load_model,
     load_path,
 )
-from tondo.features.dtypes import DType
+from tondo.features.values.dtypes import DType
 
 
 def test_a_directory_is_a_whole_project(shop: Path) -> None:

@@ -22,7 +22,7 @@ from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.operations.reach import Reach, role_for
 from tondo.app.runs.service.runs import document
 from tondo.app.runs.service.training_quota import TrainingQuotas, refuse_over_quota
-from tondo.features.definitions import Source
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
 from tondo.features.testing import ManualClock
 

@@ -13,10 +13,9 @@ from tests.online_world import VIEW, Store, plan
 from tests.unit.conftest import Exporter
 from tondo.app.cluster.service.replica import Loader, make_replica
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.serial import to_data
 from tondo.features.durations import MINUTE
-from tondo.features.library import Library
-from tondo.features.plan import resolve
-from tondo.features.serial import to_data
 from tondo.features.testing import ManualClock
 
 

@@ -10,8 +10,8 @@ from tests.erasure_teams import apply, source
 from tondo.app.catalog.resources import make
 from tondo.app.data.service.row_retention import Limit, RowRetention
 from tondo.app.installation.compose import open_platform
+from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY
-from tondo.features.library import Library
 
 
 @pytest.mark.parametrize("is_applied", [True, False])

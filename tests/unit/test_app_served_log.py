@@ -31,11 +31,11 @@ from tondo.features import (
     query_time,
     ref,
 )
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import NOWHERE, Position, Served
 from tondo.features.online.consistency import AT, Logged
-from tondo.features.plan import ServicePlan, resolve
 from tondo.serving.inputs.degradation import degradation_of
 from tondo.serving.inputs.plan import request_shape
 from tondo.serving.models.model import LoadedModel, Scored, Version

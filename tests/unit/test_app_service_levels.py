@@ -15,8 +15,8 @@ from tondo.app.installation.compose import open_platform
 from tondo.app.installation.home import Home
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, is_spent, spent
 from tondo.app.slo.service.ledger import LevelLedger
-from tondo.features.clock import SystemClock
 from tondo.features.durations import DAY, HOUR, MINUTE
+from tondo.features.system.clock import SystemClock
 
 NOW = 1_800_000_000_000_000 // HOUR * HOUR
 

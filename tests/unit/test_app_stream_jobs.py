@@ -22,11 +22,10 @@ from tondo.app.installation.settings import load_settings
 from tondo.app.streams.service.processors import streamed_source
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, days
 from tondo.features import sum as total
-from tondo.features.keys import key_bytes
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.store import Version
-from tondo.features.plan import resolve
+from tondo.features.values.keys import key_bytes
 
 DEFINITIONS = '''"""A streamed source."""
 

@@ -25,7 +25,7 @@ from tondo.app.quotas.policy.usage import Used, spent
 from tondo.app.runs.service.compute_usage import USAGE_FILE, metered, saved_usage, unrecorded_usage
 from tondo.app.runs.service.run_folder import at_work
 from tondo.app.runs.service.training_quota import TrainingQuotas, training_slot
-from tondo.features.compute_time import ComputeTime, count
+from tondo.features.system.compute_time import ComputeTime, count
 
 FAMILY = "shop.returned"
 

@@ -33,10 +33,9 @@ from tondo.features import (
     mean,
     ref,
 )
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import HOUR
-from tondo.features.library import Library
 from tondo.features.offline.lake import source_table
-from tondo.features.plan import resolve
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import Lineage, MemoryGallery, ModelVersion
 

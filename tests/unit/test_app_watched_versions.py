@@ -17,9 +17,8 @@ from tondo.app.installation.compose import open_platform
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.service.watched_version import watched_version
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY, HOUR
-from tondo.features.library import Library
-from tondo.features.plan import resolve
 from tondo.serving.monitoring import Histogram, check
 
 

@@ -17,7 +17,7 @@ from tondo.app.llm.service.assembly import load_config
 from tondo.app.llm.service.evaluation import Grading, read_cases
 from tondo.app.llm.service.prompt_files import read_prompt, read_schema
 from tondo.app.projects.service.training_settings import read_settings
-from tondo.features.yaml_text import read_yaml_text, typed
+from tondo.features.values.yaml_text import read_yaml_text, typed
 from tondo.genai_gateway.prompts.template import read_template
 from tondo.serving.models.chain import Chain
 from tondo.training.tuning.space import read_space

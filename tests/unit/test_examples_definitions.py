@@ -9,7 +9,7 @@ import pytest
 
 from tondo.app.projects.service.loading.paths import load_library, load_model, load_path
 from tondo.features import Library, ServicePlan, resolve
-from tondo.features.dtypes import from_arrow
+from tondo.features.values.dtypes import from_arrow
 
 FLIGHTS = Path(__file__).resolve().parents[2] / "examples" / "flights"
 

@@ -20,8 +20,8 @@ from tondo.features import (
 )
 from tondo.features.batch import groups
 from tondo.features.batch.kernel import AS_OF, AsOf, features_as_of
-from tondo.features.dtypes import to_arrow
-from tondo.features.plan import ViewPlan
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.values.dtypes import to_arrow
 
 EVENTS, ROWS, MOST_VALUES = 12_000, 1_500, 10_000
 MEBI = 1 << 20

@@ -23,8 +23,8 @@ import tondo
 import tondo.features as f
 from tondo.app.client.in_job import JobStore
 from tondo.features import TondoError
-from tondo.features.boundary import Unexpected, boundary, wrapped
 from tondo.features.errors import is_transient
+from tondo.features.system.boundary import Unexpected, boundary, wrapped
 
 
 def _raised(function: Callable[..., Any], *arguments: Any) -> Exception:

@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.online_world import Store
-from tondo.features.breaker import Breaker
-from tondo.features.deadline import Deadline, set_deadline
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import BadInput, DeadlinePassed, Unavailable
 from tondo.features.online.store import Found, Version
 from tondo.features.online.tiers import GuardedReads, TimelyReads
+from tondo.features.system.breaker import Breaker
+from tondo.features.system.deadline import Deadline, set_deadline
 from tondo.features.testing import ManualClock
 
 

@@ -10,11 +10,11 @@ import psutil
 
 from tests.installation import ROOT, wait_until
 from tondo.app.cluster.service.processes import lives
-from tondo.features.child_process import end_with_parent
+from tondo.features.system.child_process import end_with_parent
 
 PARENT = """
 import asyncio
-from tondo.features.child_process import end_with_parent
+from tondo.features.system.child_process import end_with_parent
 
 async def main():
     await end_with_parent(await asyncio.create_subprocess_exec("sleep", "600"))

@@ -6,14 +6,13 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features import Entity, FeatureView, Source, count
-from tondo.features.dtypes import to_arrow
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY, HOUR
-from tondo.features.library import Library
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.consistency import AT, Logged, comparable
 from tondo.features.online.served import Position
-from tondo.features.plan import resolve
+from tondo.features.values.dtypes import to_arrow
 
 
 def test_what_looks_back_to_events_that_are_gone_is_not_checked() -> None:

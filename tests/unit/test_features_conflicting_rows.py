@@ -13,8 +13,8 @@ import pytest
 
 from tondo.features import BadInput, Entity, FeatureView, Source, col, count, last
 from tondo.features import sum as total
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.durations import DAY
-from tondo.features.library import Library
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range
@@ -23,7 +23,6 @@ from tondo.features.offline.load_review import added_rows, conflicts_in
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
-from tondo.features.plan import resolve
 from tondo.features.testing import ManualClock
 from tondo.training.canvas import CanvasModel, RandomSplit, Spine
 from tondo.training.spine import LABEL, read_spine

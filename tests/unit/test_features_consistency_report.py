@@ -22,12 +22,12 @@ from tondo.features import (
     ref,
 )
 from tondo.features import sum as total
-from tondo.features.library import Library
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.online.consistency import AT, ConsistencyReport, Logged, check_consistency
 from tondo.features.online.served import NOWHERE, Position
-from tondo.features.plan import ServicePlan, resolve
-from tondo.features.view_test import events_table
 
 SCHEMA = {"k": str, "x": float, "id": str, "at": "time", "known": "time"}
 CUT = 1_000

@@ -21,12 +21,12 @@ from tondo.features import (
     last,
     resolve,
 )
+from tondo.features.definitions.facts import ALWAYS, ARRIVED, HELD_SINCE
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.facts import ALWAYS, ARRIVED, HELD_SINCE
 from tondo.features.offline.dated_spine import Dates, write_dated_spine
 from tondo.features.offline.lake import Lake, source_table
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.plan import ServicePlan
 
 PAIR = Entity("pair", key=("a", "b"), type=(str, int))
 SCHEMA = {"a": str, "b": int, "at": "time"}

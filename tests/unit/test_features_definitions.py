@@ -15,9 +15,9 @@ import pytest
 
 import tondo.features as f
 from tondo.features import Source
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.frozen import structure
-from tondo.features.serial import from_data, to_data
+from tondo.features.values.frozen import structure
 
 
 def test_a_streamed_source_says_when_an_event_became_known() -> None:

@@ -20,11 +20,11 @@ import yaml
 
 import tondo.features as f
 from tondo.features import col, days, hours, minutes, ref, seconds
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import DefinitionError
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import micros
 from tondo.features.language.units import Units
-from tondo.features.serial import from_data, to_data
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
 SCHEMA = {"k": str, "at": datetime, "due": datetime, "n": int, "wait_us": int}

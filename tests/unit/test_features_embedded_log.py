@@ -22,7 +22,7 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 APPENDING = """
 import sys
 from pathlib import Path
-from tondo.features.clock import SystemClock
+from tondo.features.system.clock import SystemClock
 from tondo.features.stream.embedded import EmbeddedLog
 log = EmbeddedLog(Path(sys.argv[1]), 1, SystemClock(), segment_bytes=4_000)
 number = log.end(0) // 3

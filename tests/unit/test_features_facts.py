@@ -13,8 +13,8 @@ import pytest
 
 from tests.conftest import Tondo
 from tondo.features import DefinitionError, Entity, FeatureView, Source, count, days, last
+from tondo.features.definitions.facts import ARRIVED
 from tondo.features.errors import BadInput, Conflict
-from tondo.features.facts import ARRIVED
 from tondo.features.language.expressions import col
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.ingest import ingest, replace_range

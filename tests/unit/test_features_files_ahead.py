@@ -11,8 +11,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from tondo.features import Source
-from tondo.features.offline import events, lake_files
+from tondo.features.offline import events
 from tondo.features.offline.events import EventFile, each_file, grouped
+from tondo.features.system import lake_files
 
 SOURCE = Source("s", table="lake.s", event_time="at", schema={"n": int, "at": "time"})
 ROWS = 3

@@ -10,6 +10,7 @@ import pyarrow.parquet as pq
 
 from tests.online_world import CUT, SOURCE, VIEW
 from tests.unit.test_features_dated_spine import LEFT, RIGHT, VIEWS, plan
+from tondo.features.batch.view_test import events_table
 from tondo.features.offline.dated_spine import Dates, write_dated_spine
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
@@ -18,7 +19,6 @@ from tondo.features.offline.upkeep import Verdict
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Version
-from tondo.features.view_test import events_table
 
 
 class HastyLake(MemoryLake):

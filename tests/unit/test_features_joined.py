@@ -25,7 +25,7 @@ from tondo.features import (
     last,
     mean,
 )
-from tondo.features.serial import from_data, to_data
+from tondo.features.definitions.serial import from_data, to_data
 
 ITEM, USER = Entity("item", key="item", type=int), Entity("user", key="user")
 CHANGES = Source("changes", table="lake.changes", event_time="at",

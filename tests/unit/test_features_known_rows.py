@@ -9,13 +9,13 @@ import pyarrow as pa
 import pytest
 
 from tondo.features import Source
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.sources import APPENDED
 from tondo.features.durations import DAY
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.known_rows import known_rows
 from tondo.features.offline.lake import OFFSET, source_table
 from tondo.features.offline.memory import MemoryLake
-from tondo.features.sources import APPENDED
-from tondo.features.view_test import events_table
 
 SCHEMA = {"order": str, "price": float, "at": "time"}
 SOURCE = Source("orders", table="lake.orders", event_time="at", event_id="order", schema=SCHEMA)

@@ -15,9 +15,9 @@ import pyarrow as pa
 import pytest
 
 from tests.kept_snapshots import keep_snapshots
-from tondo.features.clock import SystemClock
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import TableSpec
+from tondo.features.system.clock import SystemClock
 
 TABLE = TableSpec("lake.t", pa.schema([("key", pa.string()), ("n", pa.int64())]), "key", 4, ("n",))
 FEW, MANY = 10, 3_000

@@ -10,14 +10,14 @@ from tondo.features import Entity, FeatureView, Source, col, count, last, mean
 from tondo.features.algebra.state import OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.view_test import events_table
 from tondo.features.errors import BadInput, NotFound, Unavailable
-from tondo.features.keys import key_bytes
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import Materialized, materialize, view_id
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Head, Version
-from tondo.features.view_test import events_table
+from tondo.features.values.keys import key_bytes
 
 SCHEMA = {"k": str, "x": float, "id": str, "at": "time", "known": "time"}
 SOURCE = Source("src", table="lake.src", stream="src", event_time="at", available_at="known",

@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 from cassandra import ConsistencyLevel, DriverException, InvalidRequest, ReadFailure, WriteFailure
 
-from tondo.features.clock import SystemClock
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra import CassandraOptions, Database
 from tondo.features.online.cassandra.connection import Statement
 from tondo.features.online.cassandra.ledger import Ledger, Part
 from tondo.features.online.cassandra.ledgers import Ledgers
 from tondo.features.online.cassandra.schema import create_schema
+from tondo.features.system.clock import SystemClock
 
 DEADLINE_S = 0.5
 NEEDED = {"consistency": ConsistencyLevel.LOCAL_SERIAL, "required_responses": 2}

@@ -9,13 +9,13 @@ import pyarrow as pa
 import pytest
 
 from tests.unit.test_features_materialize import NAME, SOURCE, VIEW, bring, event, lake_of
+from tondo.features.batch.view_test import events_table
 from tondo.features.errors import Conflict
 from tondo.features.offline.lake import OFFSET, PARTITION
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Head, Version
-from tondo.features.view_test import events_table
 
 
 def streamed(lake: MemoryLake, *events: dict[str, Any]) -> None:

@@ -15,8 +15,6 @@ from tests.online_promises import FIRST, VIEW, published
 from tests.online_promises import SECOND as NEXT
 from tests.online_world import VIEW as VIEW_READ
 from tests.online_world import Store, World, plan
-from tondo.features.clock import SystemClock
-from tondo.features.deadline import Deadline, set_deadline
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
@@ -31,6 +29,8 @@ from tondo.features.online.tiers.cached import (
     pack_found,
     unpack_found,
 )
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.deadline import Deadline, set_deadline
 from tondo.features.testing import ManualClock
 
 LIFE = 300 * SECOND

@@ -34,7 +34,7 @@ from tests.outside_tables import (
 )
 from tondo.features import Delta, Iceberg, Parquet, Query, days, hours
 from tondo.features.algebra.view import counting
-from tondo.features.clock import SystemClock
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import (
     BadInput,
     Conflict,
@@ -62,7 +62,7 @@ from tondo.features.online.materialize import events_of_entity, pieces_before
 from tondo.features.online.tail_cells import tail_cells
 from tondo.features.outside.places import Outside
 from tondo.features.outside.table import open_outside
-from tondo.features.serial import from_data, to_data
+from tondo.features.system.clock import SystemClock
 
 NOW, TIME = datetime(2026, 6, 1, tzinfo=UTC), pa.timestamp("us", "UTC")
 MIDDLE = micros(START) + days(1)

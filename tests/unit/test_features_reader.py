@@ -22,13 +22,13 @@ from tests.online_world import (
 from tondo.features import Entity, FeatureView, Library, RequestView, col, count, ref, resolve
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.view_test import events_table
 from tondo.features.durations import HOUR, SECOND
-from tondo.features.keys import key_bytes
 from tondo.features.online import Position
 from tondo.features.online.materialize import view_id
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Head, Version
-from tondo.features.view_test import events_table
+from tondo.features.values.keys import key_bytes
 
 
 @pytest.fixture

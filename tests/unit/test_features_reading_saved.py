@@ -13,13 +13,13 @@ import pytest
 
 import tondo.features as f
 from tests.workbooks import write_workbook
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DefinitionError
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import Column
 from tondo.features.reading.files import data_file
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows, WholeFiles
-from tondo.features.serial import from_data, to_data
 
 HEADER = "sale,shop,day,fee,seats"
 SCHEMA = {"sale": "str", "shop": "str", "day": "time", "fee": "float", "seats": "int"}

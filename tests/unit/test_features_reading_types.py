@@ -10,11 +10,11 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
-from tondo.features.dtypes import to_arrow
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import Column, Remarks
 from tondo.features.reading.format import Format
+from tondo.features.values.dtypes import to_arrow
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 NEW_YEAR = datetime(2025, 1, 1, tzinfo=UTC)

@@ -16,13 +16,13 @@ import pytest
 
 import tondo.features.offline.spine as spine_module
 from tondo.features import Entity, FeatureView, Library, RequestView, Source, count, hours, resolve
-from tondo.features.definitions import FeatureService
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.views import FeatureService
 from tondo.features.errors import BadInput, NotFound, Unavailable
 from tondo.features.language.expressions import col
 from tondo.features.offline.exchange import read_place, write_parts, write_split
 from tondo.features.offline.outputs import write_tables
 from tondo.features.offline.spine import spine_parts
-from tondo.features.plan import ServicePlan
 from tondo.features.reading.format import Format
 
 PURCHASES = Source(

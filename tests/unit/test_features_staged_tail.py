@@ -11,11 +11,11 @@ import pytest
 
 from tests.unit.test_features_materialize import NAME, SOURCE, VIEW, event, lake_of
 from tondo.features.errors import Unavailable
-from tondo.features.keys import key_bytes
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online import tail_cells
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
+from tondo.features.values.keys import key_bytes
 
 KEYS = [None, *(f"key {number}" for number in range(300))]
 

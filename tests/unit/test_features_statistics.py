@@ -25,7 +25,9 @@ from tondo.features import (
     query_time,
     ref,
 )
-from tondo.features.dtypes import to_arrow
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import resolve
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import hours
 from tondo.features.errors import BadInput
 from tondo.features.offline.iceberg import IcebergLake
@@ -38,8 +40,7 @@ from tondo.features.offline.statistics import (
     statistics_of,
     view_statistics,
 )
-from tondo.features.plan import ServicePlan, ViewPlan, resolve
-from tondo.features.view_test import events_table
+from tondo.features.values.dtypes import to_arrow
 
 MINUTE, EVENTS = 60_000_000, 3_000
 NOW = EVENTS * MINUTE

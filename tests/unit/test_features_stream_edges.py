@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from tests.unit.test_features_stream_processor import FIRST, NOW, Bench, bench
 from tondo.features.durations import DAY
 from tondo.features.errors import Unavailable
-from tondo.features.keys import key_bytes
+from tondo.features.values.keys import key_bytes
 
 __all__ = ["bench"]
 

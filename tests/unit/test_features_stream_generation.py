@@ -8,7 +8,7 @@ from typing import Any
 from tondo.features import Entity, FeatureView, Source, count
 from tondo.features.algebra.view import ViewAlgebra
 from tondo.features.batch.shares import shares
-from tondo.features.keys import key_bytes
+from tondo.features.batch.view_test import events_table
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import view_id
@@ -16,7 +16,7 @@ from tondo.features.online.store import Version
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.generation import Generation, Progress, is_retired, missing
 from tondo.features.stream.ids import TailIds, id_digests
-from tondo.features.view_test import events_table
+from tondo.features.values.keys import key_bytes
 
 CUT = 1_000_000
 SOURCE = Source("s", table="lake.s", stream="s", event_time="at", available_at="known",

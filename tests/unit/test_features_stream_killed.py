@@ -11,8 +11,6 @@ import pytest
 
 from tests.conftest import ROOT
 from tests.killed import POINTS, SOURCE, VERSION, VIEW
-from tondo.features.clock import SystemClock
-from tondo.features.keys import key_bytes
 from tondo.features.offline.iceberg import IcebergLake
 from tondo.features.offline.lake import OFFSET
 from tondo.features.offline.memory import MemoryLake
@@ -21,6 +19,8 @@ from tondo.features.online.memory import MemoryStore
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.processor import StreamProcessor
+from tondo.features.system.clock import SystemClock
+from tondo.features.values.keys import key_bytes
 
 
 @pytest.mark.thorough

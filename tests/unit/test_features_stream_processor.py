@@ -15,7 +15,6 @@ from tondo.features.algebra.state import EntityState, OpenCell
 from tondo.features.algebra.values import aggregate
 from tondo.features.algebra.view import Row, ViewAlgebra
 from tondo.features.errors import NotFound, Unavailable
-from tondo.features.keys import key_bytes
 from tondo.features.offline.ingest import REASON
 from tondo.features.offline.lake import OFFSET, source_table
 from tondo.features.offline.memory import MemoryLake
@@ -26,6 +25,7 @@ from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.log import removed
 from tondo.features.stream.processor import StreamProcessor
 from tondo.features.testing import ManualClock
+from tondo.features.values.keys import key_bytes
 
 NOW = 1_700_000_000_000_000
 SOURCE = Source("s", table="lake.s", stream="s", event_time="at", available_at="known",

@@ -13,16 +13,15 @@ import pytest
 
 from tests.memory_log import MemoryLog
 from tondo.features import Entity, FeatureService, FeatureView, Source, count
-from tondo.features.clock import SystemClock
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.materialize import materialize
 from tondo.features.online.reader import FeatureReader
-from tondo.features.plan import resolve
 from tondo.features.stream.checkpoint import Checkpoint
 from tondo.features.stream.processor import StreamProcessor
+from tondo.features.system.clock import SystemClock
 
 SOURCE = Source("s", table="lake.s", stream="s", event_time="at", available_at="known",
                 schema={"k": str, "at": "time", "known": "time"})  # fmt: skip

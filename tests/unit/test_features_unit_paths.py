@@ -12,11 +12,10 @@ import pytest
 import tondo.features as f
 from tests.unit.test_features_durations import stored
 from tondo.features import col, days, ref
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.resolution import over_outputs
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import micros
-from tondo.features.library import Library
-from tondo.features.plan import resolve
-from tondo.features.resolution import over_outputs
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
 AT = NOW - timedelta(1)

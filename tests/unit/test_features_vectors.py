@@ -11,16 +11,16 @@ import pyarrow as pa
 import pytest
 
 import tondo.features as f
-from tondo.features.dtypes import dtype_of, to_arrow
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.fingerprint import fingerprint_of
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import DefinitionError
-from tondo.features.fingerprint import fingerprint_of
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.offline.lake import source_table
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.online.memory import MemoryStore
-from tondo.features.serial import from_data, to_data
-from tondo.features.view_test import events_table
+from tondo.features.values.dtypes import dtype_of, to_arrow
 
 HOUR = 3_600_000_000
 ITEM = f.Entity("item", key="item")

@@ -12,7 +12,7 @@ import pytest
 import tondo.features as f
 from tests.unit.test_features_durations import ROW, value
 from tondo.features import col, when
-from tondo.features.frozen import structure
+from tondo.features.values.frozen import structure
 
 X = col("n")
 

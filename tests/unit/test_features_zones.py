@@ -16,6 +16,7 @@ import pytest
 from tzdata import IANA_VERSION
 
 import tondo.features as f
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import ValueStateError
 from tondo.features.language.compile_columns import compile_columns
@@ -25,7 +26,6 @@ from tondo.features.language.types import infer
 from tondo.features.language.zones import zone_names
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.offline.training_set import build_training_set
-from tondo.features.serial import from_data, to_data
 
 SCHEMA = {"t": "time", "zone": "str"}
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

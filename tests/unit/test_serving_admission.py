@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from tondo.features.deadline import current_deadline
 from tondo.features.durations import HOUR, MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
+from tondo.features.system.deadline import current_deadline
 from tondo.features.testing import ManualClock
 from tondo.serving.admission import Admission, Admitted, Shedding
 from tondo.serving.admission.shedding import LoopLag

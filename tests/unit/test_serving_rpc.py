@@ -13,8 +13,8 @@ import pytest
 from tritonclient.grpc import InferenceServerClient, InferInput, service_pb2, service_pb2_grpc
 from tritonclient.utils import InferenceServerException
 
-from tondo.features.deadline import current_deadline
 from tondo.features.durations import SECOND
+from tondo.features.system.deadline import current_deadline
 from tondo.serving.inputs.body import MAX_BODY
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState

@@ -14,7 +14,7 @@ import pytest
 import uvicorn
 
 from tests.unit.conftest import BODY, Bench
-from tondo.features.deadline import ENDLESS, current_deadline
+from tondo.features.system.deadline import ENDLESS, current_deadline
 from tondo.serving.capacity.dedicated_replicas import Place
 from tondo.serving.inputs.call import Call
 from tondo.serving.logs import REQUEST_ID

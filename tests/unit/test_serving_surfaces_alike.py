@@ -13,8 +13,8 @@ import pytest
 from tests.asgi_client import replies
 from tests.unit.conftest import BODY
 from tests.unit.test_serving_tables import ARROW, stream
-from tondo.features.deadline import current_deadline
 from tondo.features.durations import MILLISECOND, SECOND
+from tondo.features.system.deadline import current_deadline
 from tondo.serving.handler import fields_in
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState

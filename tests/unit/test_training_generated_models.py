@@ -24,10 +24,9 @@ from tests.unit.conftest import Exporter, Sink
 from tondo.app.cluster.service.replica import Loader
 from tondo.app.runs.service.trainers import with_inputs_of
 from tondo.features import FeatureService, RequestView, col
-from tondo.features.clock import SystemClock
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.errors import BadInput, TondoError
-from tondo.features.library import Library
-from tondo.features.plan import resolve
+from tondo.features.system.clock import SystemClock
 from tondo.serving import batch
 from tondo.serving.models.cache import ModelCache
 from tondo.serving.models.desired import DesiredModel, DesiredState

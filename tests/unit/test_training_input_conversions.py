@@ -19,8 +19,8 @@ from tests.unit.test_training_generated_models import imported, in_a_batch, over
 from tests.unit.test_training_import_cases import OWN, case_of, refusal, served
 from tondo.app.cluster.service.replica import Loader
 from tondo.features import col
-from tondo.features.clock import SystemClock
 from tondo.features.errors import BadInput
+from tondo.features.system.clock import SystemClock
 from tondo.serving.inference.scores import _check_conversions
 from tondo.serving.inputs.tensors import Tensor
 from tondo.serving.models.desired import DesiredModel

@@ -12,10 +12,9 @@ from tests.learnable_flights import MINUTE, START
 from tests.unit.conftest import times
 from tondo.app.installation.compose import open_platform
 from tondo.features import FeatureService, RequestView, col
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.join import local_join
 from tondo.features.offline.training_set import build_training_set
-from tondo.features.plan import resolve
 from tondo.training.label_change import Label, label_change
 from tondo.training.spine import LABEL
 

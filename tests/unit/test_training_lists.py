@@ -25,8 +25,8 @@ from tondo.features import (
     ref,
     resolve,
 )
+from tondo.features.definitions.plan import OutputFeature
 from tondo.features.errors import BadInput, DamagedData
-from tondo.features.plan import OutputFeature
 from tondo.training.dataset import Dataset, TrainingFrame
 from tondo.training.package import Package, compile_rows, compile_table, input_names, matrix_columns
 from tondo.training.promotion import Hold

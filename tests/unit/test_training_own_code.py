@@ -19,11 +19,11 @@ import pytest
 from tests.installation import wait_until
 from tests.learnable_flights import flights_model, flights_plan, write_flights
 from tests.trained import trained
-from tondo.features.clock import SystemClock
-from tondo.features.deadline import ENDLESS, Deadline, set_deadline
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import BadInput, DamagedData, DeadlinePassed
-from tondo.features.request_caller import CALLER
+from tondo.features.system.clock import SystemClock
+from tondo.features.system.deadline import ENDLESS, Deadline, set_deadline
+from tondo.features.system.request_caller import CALLER
 from tondo.training import custom_model
 from tondo.training.dataset import TrainingFrame, make_dataset
 from tondo.training.package.own_code.process import CodeFailed, ProcessEnded

@@ -22,7 +22,7 @@ from sklearn.pipeline import make_pipeline
 from xgboost import XGBClassifier
 
 from tests.learnable_flights import flights_frame, flights_model, flights_plan, write_flights
-from tondo.features.clock import SystemClock
+from tondo.features.system.clock import SystemClock
 from tondo.training import fit_sklearn, steps
 from tondo.training.dataset import Dataset, TrainingFrame, make_dataset
 from tondo.training.package import Package

@@ -19,7 +19,7 @@ from tests.servers.storage import storage_server
 from tests.stored import new_folder
 from tondo.features.durations import DAY, HOUR
 from tondo.features.errors import DamagedData, NotFound, Unavailable
-from tondo.features.storage import Storage, open_storage
+from tondo.features.system.storage import Storage, open_storage
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.package import tree_digest
 from tondo.training.stored import NearCopies, StoredFolders

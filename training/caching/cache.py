@@ -12,8 +12,8 @@ from typing import Any
 
 import orjson
 
+from tondo.features.definitions.serial import canonical
 from tondo.features.errors import DamagedData
-from tondo.features.serial import canonical
 from tondo.training.caching.values import ValueWriter, read_value
 from tondo.training.package.digest import files_of, tree_digest
 

@@ -11,7 +11,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from tondo.features.serial import canonical, to_data
+from tondo.features.definitions.serial import canonical, to_data
 from tondo.training.caching.code import Code, code_of
 from tondo.training.caching.values import ValueWriter
 from tondo.training.canvas import STEPS, CanvasModel

@@ -18,9 +18,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.feather as feather
 
+from tondo.features.definitions.serial import from_data, to_data
 from tondo.features.errors import BadInput, DamagedData
 from tondo.features.language.expressions import micros
-from tondo.features.serial import from_data, to_data
 from tondo.training.package import Package, load_package
 
 Data = Any

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.facts import ARRIVED
+from tondo.features.definitions.facts import ARRIVED
 from tondo.features.reading.names import is_named_like_an_id
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset, Split

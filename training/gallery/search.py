@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from tondo.features.errors import BadInput
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery.model_version import ModelVersion
 
 Value = str | int | float

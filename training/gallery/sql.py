@@ -17,8 +17,8 @@ from typing import Any
 
 import orjson
 
-from tondo.features.clock import Clock
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
+from tondo.features.system.clock import Clock
 from tondo.training.gallery import index
 from tondo.training.gallery.audit import AuditEntry, next_entry, recorded_state, verify_chain
 from tondo.training.gallery.database import (

@@ -13,7 +13,7 @@ import orjson
 from pyarrow.fs import FileSystem
 from ray.train import UserCallback
 
-from tondo.features.storage import new_file
+from tondo.features.system.storage import new_file
 
 INDEX = "checkpoint_manager_snapshot.json"
 BACKUP = f"{INDEX}.backup"

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 import orjson
 
-from tondo.features.ray_internals import SharedValues
+from tondo.features.system.ray_internals import SharedValues
 
 _SHARED = SharedValues(b"tondo-training")
 _SUFFIX = ".json"

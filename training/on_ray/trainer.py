@@ -20,11 +20,11 @@ import ray.train
 from ray.exceptions import RayActorError
 from ray.train import TrainingFailedError
 
-from tondo.features.compute_time import ComputeTime, Meter, count
 from tondo.features.errors import TondoError, Unavailable, is_transient
-from tondo.features.offline.lake_files import file_system
-from tondo.features.ray_internals import is_draining, lean_trainer
-from tondo.features.storage import copy_all
+from tondo.features.system.compute_time import ComputeTime, Meter, count
+from tondo.features.system.lake_files import file_system
+from tondo.features.system.ray_internals import is_draining, lean_trainer
+from tondo.features.system.storage import copy_all
 from tondo.training.dataset import ReadParts, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.on_ray.checkpoint_index import CheckpointIndex

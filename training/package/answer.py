@@ -11,8 +11,8 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.dtypes import DType, from_arrow
 from tondo.features.errors import DamagedData
+from tondo.features.values.dtypes import DType, from_arrow
 from tondo.training.package.arrays import Floats
 
 SINGLE = ("probability", "value", "ranking", "retrieval")

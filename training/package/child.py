@@ -13,9 +13,9 @@ from typing import TypeVar
 
 import orjson
 
-from tondo.features.child_process import importing_tondo
 from tondo.features.errors import DamagedData, TondoError, Unfinished, is_transient
-from tondo.features.extras import install_hint
+from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.extras import install_hint
 from tondo.training.package.reasons import reason
 
 MOST_SECONDS = 120.0

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.dtypes import from_arrow
 from tondo.features.errors import BadInput, TondoError
 from tondo.features.language.expressions import Col, Expr
+from tondo.features.values.dtypes import from_arrow
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import computed

@@ -19,7 +19,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.features.compiled import native
-from tondo.features.dtypes import DType
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.resolution import over_outputs
 from tondo.features.errors import (
     BadInput,
     DamagedData,
@@ -27,14 +28,13 @@ from tondo.features.errors import (
     FeatureError,
     ValueStateError,
 )
-from tondo.features.extras import install_hint
 from tondo.features.language.compile_columns import compile_columns
 from tondo.features.language.compile_row import compile_row
 from tondo.features.language.expressions import Call, Col, Expr, QueryTime, Ref, walk
 from tondo.features.language.types import infer
-from tondo.features.naming import did_you_mean
-from tondo.features.plan import ServicePlan
-from tondo.features.resolution import over_outputs
+from tondo.features.system.extras import install_hint
+from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import did_you_mean
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.conversions import Conversion
 from tondo.training.package.reasons import reason

@@ -13,11 +13,11 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, to_arrow
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col, Expr, fits
 from tondo.features.language.types import infer
-from tondo.features.plan import ServicePlan
+from tondo.features.values.dtypes import DType, to_arrow
 from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, computed, output_types
 from tondo.training.package.conversions import Conversion
 from tondo.training.package.file_columns import listed

@@ -8,7 +8,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.plan import ServicePlan
+from tondo.features.definitions.plan import ServicePlan
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import (
     MatrixColumn,

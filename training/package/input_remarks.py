@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import BadInput
-from tondo.features.plan import ServicePlan
 from tondo.training.package.columns import MatrixColumn, output_types
 from tondo.training.package.file_columns import is_generic, listed
 from tondo.training.package.fitted_types import FamilyRows

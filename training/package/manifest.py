@@ -9,10 +9,10 @@ from typing import Any
 
 import orjson
 
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import canonical, from_data, to_data
 from tondo.features.errors import DamagedData
 from tondo.features.language.zones import DATABASE_VERSION, uses_zones, warn_if_other_database
-from tondo.features.plan import ServicePlan
-from tondo.features.serial import canonical, from_data, to_data
 from tondo.training.package.answer import Answer, answer_of
 from tondo.training.package.columns import OTHER, MatrixColumn
 from tondo.training.package.conversions import Conversion

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col
 from tondo.features.online.served import Group, ServedMany
-from tondo.features.plan import ServicePlan
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.columns import (
     NUMERIC,

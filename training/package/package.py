@@ -11,8 +11,8 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData, NotFound
-from tondo.features.plan import ServicePlan
 from tondo.training.package.arrays import Matrix
 from tondo.training.package.baseline import Baseline, baseline_of
 from tondo.training.package.columns import (

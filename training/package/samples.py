@@ -8,9 +8,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import to_arrow
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData
-from tondo.features.plan import ServicePlan
+from tondo.features.values.dtypes import to_arrow
 from tondo.training.package.arrays import Floats
 
 PREDICTION = "prediction"

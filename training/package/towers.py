@@ -7,8 +7,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tondo.features.frozen import FrozenMap
-from tondo.features.plan import ServicePlan, select_outputs
+from tondo.features.definitions.plan import ServicePlan, select_outputs
+from tondo.features.values.frozen import FrozenMap
 from tondo.training.package.answer import EMBEDDING, Answer
 from tondo.training.package.columns import MatrixColumn, input_names
 from tondo.training.package.structure.tensors import Architecture, inner_module, read_architecture

@@ -10,8 +10,8 @@ from pathlib import Path
 import orjson
 import pyarrow as pa
 
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import Conflict
-from tondo.features.plan import ServicePlan
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.baseline import Baseline, Bins, bins_of

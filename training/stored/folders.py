@@ -17,7 +17,7 @@ import orjson
 
 from tondo.features.durations import DAY, SECOND
 from tondo.features.errors import NotFound
-from tondo.features.storage import Storage
+from tondo.features.system.storage import Storage
 from tondo.training.artifacts import ArtifactStore, copy_tree, delete, part_of
 from tondo.training.package.digest import files_of, tree_digest
 from tondo.training.stored.near import NearCopies

@@ -9,10 +9,10 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.checks import checked_duration
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND
 from tondo.features.errors import BadInput
-from tondo.features.project_folders import import_folders
+from tondo.features.system.project_folders import import_folders
+from tondo.features.values.checks import checked_duration
 from tondo.training.argument_types import check_argument
 from tondo.training.package.own_code.archive import write_archive
 from tondo.training.package.own_code.main import CODE, FILES

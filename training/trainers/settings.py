@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from tondo.features.errors import BadInput
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 DEFAULTS: Mapping[str, Mapping[str, Any]] = {
     "torch": {

@@ -24,7 +24,7 @@ import orjson
 import xgboost
 
 from tondo.features.errors import BadInput
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.dataset import ReadParts, Rows, read_parts
 from tondo.training.errors import TrainingError
 from tondo.training.progress import Report

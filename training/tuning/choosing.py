@@ -10,7 +10,7 @@ from typing import NoReturn
 import orjson
 
 from tondo.features.errors import BadInput
-from tondo.features.extras import install_hint
+from tondo.features.system.extras import install_hint
 from tondo.training import steps
 from tondo.training.canvas import CanvasModel
 from tondo.training.comparison import frame_of

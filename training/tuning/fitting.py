@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import FeatureError, TondoError
-from tondo.features.number_text import score_text
+from tondo.features.values.number_text import score_text
 from tondo.training.dataset import read_rows
 from tondo.training.errors import TrainingError
 from tondo.training.metrics import MEASURES, RISING, Outcomes

@@ -13,9 +13,9 @@ from typing import Any
 
 import orjson
 
-from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
 from tondo.features.errors import Conflict, DamagedData
+from tondo.features.system.clock import Clock
 from tondo.training.tuning.trial import Trial
 
 _HINT = "Start a new search."

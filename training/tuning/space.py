@@ -12,7 +12,7 @@ import numpy as np
 import yaml
 
 from tondo.features.errors import BadInput
-from tondo.features.yaml_text import as_json, read_yaml_text
+from tondo.features.values.yaml_text import as_json, read_yaml_text
 
 _RANGE = re.compile(r"\s*(\S+?)\.\.(\S+?)(?::(\w+))?\s*")
 _HINT = "Write a range like 2..8 or 0.01..0.3:log, or values like hist,approx."

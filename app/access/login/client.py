@@ -10,8 +10,8 @@ from tondo.app.access.identity_provider import TokenCheck, discover
 from tondo.app.access.json_requests import Answer, ask
 from tondo.app.access.private_urls import is_private
 from tondo.app.errors import NotFound, Unavailable
-from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
+from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
 _HINT = "Ask an operator to check the platform's settings for single sign-on."

@@ -21,8 +21,8 @@ from urllib.parse import parse_qsl, urlsplit
 
 from tondo.app.access.login.client import Client, Tokens, refusal
 from tondo.app.errors import Conflict, Unavailable
-from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
+from tondo.features.system.clock import Clock
 from tondo.serving.errors import Unauthorized
 
 _HOST = "127.0.0.1"

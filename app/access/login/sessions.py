@@ -15,8 +15,8 @@ from tondo.app.access.keys import locked, write_private
 from tondo.app.access.login.client import Client, Offer, Tokens, offer_of
 from tondo.app.access.login.flows import DEVICE_ENDPOINT, by_browser, by_device
 from tondo.app.errors import BadInput, NotFound, TondoError
-from tondo.features.clock import Clock, SystemClock
 from tondo.features.durations import MINUTE
+from tondo.features.system.clock import Clock, SystemClock
 from tondo.serving.errors import Unauthorized
 
 _CLOCK = SystemClock()

@@ -11,8 +11,8 @@ from typing import Any, Generic, TypeVar
 from tondo.app.alerts.policy.findings import NOT_YET
 from tondo.app.failures import Unknown, failure_of
 from tondo.app.retries import backoff
-from tondo.features.clock import Clock
 from tondo.features.durations import SECOND, duration
+from tondo.features.system.clock import Clock
 
 T = TypeVar("T")
 _MOST_THREADS = 3

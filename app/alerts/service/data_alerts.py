@@ -14,9 +14,9 @@ from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.freshness import freshness_of
 from tondo.app.monitoring.service.regular_checks import failed_attempts
 from tondo.app.monitoring.service.served_check import latest_check
+from tondo.features.definitions.library import resolve
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import duration
-from tondo.features.plan import resolve
-from tondo.features.sources import Source
 
 _DEFAULT_FRESHNESS = Slo().freshness
 

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Sequence
 from tondo.app.alerts.policy.findings import Alert, Finding
 from tondo.app.failures import failure_of
 from tondo.app.installation.compose import Platform
+from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY, duration
-from tondo.features.expecting import Expect
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Lake, Snapshot
-from tondo.features.sources import Source
 
 
 def expectation_alerts(platform: Platform) -> Iterator[Finding]:

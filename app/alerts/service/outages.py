@@ -18,9 +18,9 @@ from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import LEAST_FREE
 from tondo.app.streams.service.workers import running_workers, worker_health
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.errors import FeatureError
-from tondo.features.sources import Source
 from tondo.serving.on_ray import unhealthy
 
 _SILENT = 5 * SECOND

@@ -15,7 +15,7 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Operation, Scope
 from tondo.app.operations.worker import begin
-from tondo.features.extras import how_to_install, is_missing
+from tondo.features.system.extras import how_to_install, is_missing
 
 routes = Routes("Agents")
 

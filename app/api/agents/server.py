@@ -17,7 +17,7 @@ from mcp.server.streamable_http_manager import StreamableHTTPSessionManager
 from tondo.app.api.agents.tools import TOOLS, Run
 from tondo.app.errors import NotFound, TondoError
 from tondo.app.operations.declaring import interface
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 _ABOUT = """Tondo is a machine-learning platform: features, models, deployments and their history.
 Find features and models before you make new ones. Tools that change something first answer with a

@@ -46,7 +46,7 @@ from tondo.app.runs.operations import list_runs
 from tondo.app.slo.policy.service_levels import RECENT, percent
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.streams.service.overview import dead_letters
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
 from tondo.training.evaluation_page.charts import Chart
 from tondo.training.splits import ENDS
 

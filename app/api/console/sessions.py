@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from tondo.features.clock import Clock
 from tondo.features.durations import HOUR, MINUTE
+from tondo.features.system.clock import Clock
 from tondo.serving.errors import Forbidden
 
 COOKIE = "tondo_session"

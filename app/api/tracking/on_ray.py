@@ -20,7 +20,11 @@ from tondo.app.backup.service.standby import at_home
 from tondo.app.installation.home import Home
 from tondo.app.installation.other_nodes import beside
 from tondo.app.installation.services import MLFLOW
-from tondo.features.ray_internals import await_proxies, listen_on_own_address, serve_applications
+from tondo.features.system.ray_internals import (
+    await_proxies,
+    listen_on_own_address,
+    serve_applications,
+)
 
 APP = MLFLOW.application
 _POLL_S = 0.1

@@ -23,7 +23,7 @@ from tondo.app.control.service import ControlService, apply_arguments
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import Conflict, NotFound
 from tondo.app.runs.service.request import RunRequest
-from tondo.features.clock import Clock
+from tondo.features.system.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of
 
 Train = Callable[[RunRequest], None]

@@ -14,7 +14,7 @@ from tondo.app.runs.service.model_files import model_file, own_model
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training import run_here, submit
 from tondo.app.times import written
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.training.splits import RollingSplit
 
 Data = dict[str, Any]

@@ -21,8 +21,8 @@ from tondo.app.installation.jobs.ray_jobs import open_jobs
 from tondo.app.retries import backoff
 from tondo.app.runs.service.run_folder import is_at_work
 from tondo.app.runs.service.runs import without_process
-from tondo.features.clock import Clock
 from tondo.features.durations import MINUTE
+from tondo.features.system.clock import Clock
 
 _BEGAN = "began"
 _TOGETHER = 500

@@ -14,8 +14,8 @@ from tondo.app.catalog.specs import SCHEDULE, RuleSpec
 from tondo.app.catalog.store import Catalog
 from tondo.app.monitoring.policy.retraining import WATCHING
 from tondo.app.times import written
-from tondo.features.clock import Clock
 from tondo.features.durations import DAY
+from tondo.features.system.clock import Clock
 
 PAGE = 2_000
 """A rule looks at so many things in one go, so that an import stops nothing else."""

@@ -35,8 +35,8 @@ from tondo.app.errors import NotFound, TondoError, Unavailable
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.policy.retraining import ACTED, WAITED, RetrainingPolicy, too_early
 from tondo.app.runs.service.request import new_run_id
-from tondo.features.clock import Clock
 from tondo.features.durations import SECOND
+from tondo.features.system.clock import Clock
 from tondo.training.gallery import ModelVersion, aliases_of, having
 
 _LONGEST = SECOND

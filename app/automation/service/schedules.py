@@ -39,7 +39,7 @@ from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.request import RunRequest, job_of, new_run_id
 from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import read_moment, written
-from tondo.features.plan import resolve
+from tondo.features.definitions.library import resolve
 from tondo.training.gallery import Gallery, read_reference
 
 Start = Callable[[RunRequest], None]

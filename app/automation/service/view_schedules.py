@@ -16,8 +16,8 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.jobs.outcomes import Outcome
 from tondo.app.retries import backoff
 from tondo.app.times import read_moment, written
-from tondo.features.clock import Clock
 from tondo.features.durations import HOUR, MINUTE
+from tondo.features.system.clock import Clock
 
 _BUSY = "Materializing"
 

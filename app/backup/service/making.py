@@ -31,10 +31,10 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.home import Home
 from tondo.app.installation.settings import Settings
 from tondo.app.times import written
-from tondo.features.clock import Clock
 from tondo.features.errors import TondoError
 from tondo.features.offline.lake_place import CATALOG
-from tondo.features.progress import Advance
+from tondo.features.system.clock import Clock
+from tondo.features.system.progress import Advance
 from tondo.serving.prediction_logs.spool import holding
 from tondo.training.gallery import SqliteGallery
 from tondo.training.gallery.lock import WriterLock

@@ -30,7 +30,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.errors import TondoError
 from tondo.features.offline.lake_place import CATALOG
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.training.gallery.port import Audit
 
 Data = dict[str, Any]

@@ -30,8 +30,8 @@ from tondo.app.backup.service.stored import (
 )
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform, platform_at
-from tondo.features.progress import Advance
-from tondo.features.storage import open_storage
+from tondo.features.system.progress import Advance
+from tondo.features.system.storage import open_storage
 
 Data = dict[str, Any]
 Erase = Callable[[Platform], Data]

@@ -29,7 +29,7 @@ from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.other_nodes import moving
 from tondo.app.installation.settings import lacking_for_nodes
 from tondo.app.times import written
-from tondo.features.storage import Storage, open_storage
+from tondo.features.system.storage import Storage, open_storage
 from tondo.serving.logs import log_as_json
 
 _FOLDERS = (

@@ -15,8 +15,8 @@ from tondo.app.backup.service.copying import DIGESTS, HOME, RECORD, digests_in, 
 from tondo.app.backup.service.making import Backup, back_up, existing_home
 from tondo.app.errors import DamagedData, NotFound
 from tondo.app.installation.compose import Platform
-from tondo.features.progress import Advance
-from tondo.features.storage import Storage, open_storage
+from tondo.features.system.progress import Advance
+from tondo.features.system.storage import Storage, open_storage
 from tondo.training.gallery.lock import WriterLock
 
 FILES = "files"

@@ -11,7 +11,7 @@ from tondo.app.catalog.store import copy_catalog
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.audit_log.record import PLATFORM, on_record
 from tondo.app.installation.compose import Platform, copy_tables
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 
 def transfer(platform: Platform, report: Advance, *, back: bool) -> Path | None:

@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from tondo.app.catalog.validation import validated
 from tondo.app.errors import BadInput
 from tondo.app.installation.settings import CONFIGS
-from tondo.features.yaml_text import read_yaml_text
+from tondo.features.values.yaml_text import read_yaml_text
 
 _DEFAULTS = CONFIGS / "capacity" / "nodes.yaml"
 _HOURS_A_MONTH = 730

@@ -22,8 +22,8 @@ from tondo.app.installation.cluster import (
     same_process,
 )
 from tondo.app.installation.compose import Platform
-from tondo.features.progress import Advance
-from tondo.features.ray_internals import disconnect
+from tondo.features.system.progress import Advance
+from tondo.features.system.ray_internals import disconnect
 
 _STEPS = 3
 _GRACE_SECONDS = 15.0

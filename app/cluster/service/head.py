@@ -19,8 +19,8 @@ from tondo.app.errors import Unavailable
 from tondo.app.installation.cluster import LOOPBACK_ONLY, Cluster, quiet_ray
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CLUSTER_VARIABLE
-from tondo.features.child_process import importing_tondo
-from tondo.features.ray_internals import HEAD_PROGRAM
+from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.ray_internals import HEAD_PROGRAM
 
 _START_SECONDS = 90.0
 _POLL_SECONDS = 0.1

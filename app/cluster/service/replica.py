@@ -19,12 +19,12 @@ from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import Settings
 from tondo.app.streams.service.event_sources import CheckedEvents
-from tondo.features.clock import Clock
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import SECOND
 from tondo.features.errors import FeatureError
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import OnlineReads
-from tondo.features.plan import ServicePlan
+from tondo.features.system.clock import Clock
 from tondo.serving.capacity.autoscaling import METRIC
 from tondo.serving.capacity.busy import BusyShare
 from tondo.serving.capacity.dedicated_replicas import SHARED, Place, Whose

@@ -7,7 +7,7 @@ from tondo.app.cluster.service.optional_services import replace_running_services
 from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
 from tondo.app.installation.cluster import Cluster
 from tondo.app.installation.compose import Platform
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 
 def up(platform: Platform, address: str | None, report: Advance) -> str:

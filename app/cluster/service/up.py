@@ -45,8 +45,8 @@ from tondo.app.installation.settings import (
     deprecations,
     lacking_for_nodes,
 )
-from tondo.features.progress import Advance
-from tondo.features.ray_internals import disconnect
+from tondo.features.system.progress import Advance
+from tondo.features.system.ray_internals import disconnect
 from tondo.training.gallery.lock import WriterLock
 
 Start = Callable[[Platform, Cluster], None]

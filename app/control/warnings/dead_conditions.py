@@ -8,8 +8,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from tondo.app.catalog.feature_text import written
-from tondo.features.frozen import structure
 from tondo.features.language.expressions import Call, Expr, Lit
+from tondo.features.values.frozen import structure
 
 CALENDAR_PARTS = {
     "weekday": range(7),

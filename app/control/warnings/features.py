@@ -8,10 +8,11 @@ from collections.abc import Iterable, Iterator
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.dead_conditions import CALENDAR_PARTS, dead_conditions
-from tondo.features.aggregations import Aggregation
-from tondo.features.definitions import Feature, FeatureService, FeatureView, RequestView, Source
+from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import Feature, FeatureService, FeatureView, RequestView
 from tondo.features.durations import duration
-from tondo.features.expecting import Expect
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, Expr, Lit, walk
 
 _COMPARISONS = frozenset({"eq", "ne", "lt", "le", "gt", "ge", "is_in"})

@@ -6,7 +6,8 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.control.warnings.source_changes import reinterpretations
-from tondo.features.definitions import FeatureView, Source
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import FOREVER, duration
 
 

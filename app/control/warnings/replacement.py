@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tondo.features.number_text import score_text
+from tondo.features.values.number_text import score_text
 from tondo.training.gallery import ModelVersion
 
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tondo.features.definitions import Source
+from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.durations import FOREVER, duration
-from tondo.features.sources import APPENDED
 
 
 def reinterpretations(old: Source, new: Source) -> Iterator[str]:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from tondo.features.definitions import FeatureView, Source
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 
 _ABOUT_THE_CHANGE = re.compile(r"op|(source\.)?ts_[mun]s|kafka\.(time|offset)")
 

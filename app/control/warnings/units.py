@@ -8,18 +8,17 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from tondo.app.catalog.resources import Resource
-from tondo.features.checks import BareNumber, how_to_write, is_round_in_another_unit, lacks_unit
-from tondo.features.definitions import (
+from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import (
     FeatureService,
     FeatureView,
     RequestView,
-    Source,
     ViewRole,
     source_units,
 )
 from tondo.features.durations import MILLISECOND, MINUTE, SECOND, duration, is_duration, is_multiple
 from tondo.features.errors import DefinitionError
-from tondo.features.expecting import Expect
 from tondo.features.language.derivation import read_features
 from tondo.features.language.expressions import DurationLit, Expr, Lit
 from tondo.features.language.units import (
@@ -29,7 +28,13 @@ from tondo.features.language.units import (
     has_lost_its_unit,
     says_microseconds,
 )
-from tondo.features.naming import short_name
+from tondo.features.values.checks import (
+    BareNumber,
+    how_to_write,
+    is_round_in_another_unit,
+    lacks_unit,
+)
+from tondo.features.values.naming import short_name
 
 _View = FeatureView | RequestView
 _LENGTHS = ("ttl", "lag", "lateness", "max_staleness")

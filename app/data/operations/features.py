@@ -15,8 +15,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data
 from tondo.app.operations.requests import Until, end_of, optional_moment
-from tondo.features.plan import resolve
-from tondo.features.progress import Advance
+from tondo.features.definitions.library import resolve
+from tondo.features.system.progress import Advance
 
 
 class Values(BaseModel):

@@ -19,12 +19,12 @@ from tondo.app.operations.declaring import NewFile, Scope, operation, sent_file
 from tondo.app.operations.permissions import Data, hidden_as, of_caller
 from tondo.app.operations.requests import Definitions, Type, Written, optional_moment
 from tondo.app.times import read_as_of, read_duration, read_moment
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.dated_spine import Dates
 from tondo.features.offline.labels import Label
 from tondo.features.offline.splits import Split, entity_splits
-from tondo.features.plan import ServicePlan
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 _WITHIN = "7d"
 

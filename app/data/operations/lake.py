@@ -20,7 +20,7 @@ from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import Data, of_caller
 from tondo.app.operations.requests import Definitions
 from tondo.app.operations.subjects import SLASH
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 
 class Maintenance(BaseModel):

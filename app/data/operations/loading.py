@@ -18,7 +18,7 @@ from tondo.app.operations.permissions import Data, of_caller, refuse_without, se
 from tondo.app.operations.requests import Definitions, Written
 from tondo.app.times import read_span
 from tondo.features.offline.ingest import ALL_TIME
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 
 class Preview(BaseModel):

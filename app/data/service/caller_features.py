@@ -14,9 +14,9 @@ from tondo.app.installation.compose import Platform
 from tondo.app.operations.permissions import hidden_as, of_caller
 from tondo.app.operations.reach import Reach
 from tondo.app.projects.service.permissions import wanted_resources
-from tondo.features.library import Library
-from tondo.features.plan import ServicePlan, resolve
-from tondo.features.resolution import service_of
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.resolution import service_of
 
 
 def library_for(platform: Platform, who: Identity, definitions: list[Any]) -> Library:

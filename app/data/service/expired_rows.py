@@ -9,15 +9,15 @@ from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.algebra.view import micros
 from tondo.features.batch.join import spine_column
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
 from tondo.features.offline.empty_features import listed
 from tondo.features.offline.load_review import rows_text
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.upkeep import EXPIRED
-from tondo.features.plan import ServicePlan
-from tondo.features.sources import Source
-from tondo.features.windows import hop_of
+from tondo.features.values.windows import hop_of
 
 _NEVER = 1 << 62
 

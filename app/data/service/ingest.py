@@ -21,13 +21,13 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.times import read_moment
-from tondo.features.definitions import FeatureView
-from tondo.features.dtypes import DType
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import SECOND
 from tondo.features.language.expressions import fits
 from tondo.features.language.values import checked_value
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.column_history import missing_ids, missing_values
 from tondo.features.offline.comparison import overlap_remarks, reload_remarks
 from tondo.features.offline.empty_facts import kept_value_remarks
@@ -44,11 +44,11 @@ from tondo.features.offline.lake import Condition, source_table, with_table_sche
 from tondo.features.offline.load_review import Reader, added_rows, review
 from tondo.features.offline.stored_review import before_image_remarks
 from tondo.features.offline.text_constants import rule_constant_remarks
-from tondo.features.plan import ServicePlan, resolve
-from tondo.features.progress import Advance
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
-from tondo.features.sources import Source
+from tondo.features.system.progress import Advance
+from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.fields import field, read_fields
 
 Data = dict[str, Any]

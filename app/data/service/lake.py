@@ -10,12 +10,12 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.quotas.service.data_usage import counted_snapshots
 from tondo.app.times import written
+from tondo.features.definitions.library import Library
 from tondo.features.durations import DAY, HOUR
-from tondo.features.library import Library
 from tondo.features.offline.lake import Snapshot, unknown_table
 from tondo.features.offline.training_set import RECORD, load_training_set
 from tondo.features.offline.upkeep import Kept, Retention, Rules, judge, keep
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
 Data = dict[str, Any]

@@ -9,6 +9,8 @@ from typing import Any
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import without_home
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import IngestReport, ingest
 from tondo.features.offline.join import (
     Join,
@@ -19,10 +21,8 @@ from tondo.features.offline.join import (
     snapshots_as_of,
 )
 from tondo.features.offline.staged_join import Runner
-from tondo.features.plan import ServicePlan
-from tondo.features.progress import Advance
 from tondo.features.reading.files import data_files
-from tondo.features.sources import Source
+from tondo.features.system.progress import Advance
 
 LARGE_ROWS = 1_000_000
 """Work on so many rows is large."""

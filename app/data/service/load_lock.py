@@ -8,7 +8,7 @@ from contextlib import contextmanager, nullcontext
 
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
 
 
 @contextmanager

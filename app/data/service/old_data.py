@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tondo.app.catalog.definitions import members_of
 from tondo.app.times import written
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY, HOUR, SECOND, duration
-from tondo.features.library import Library
 from tondo.features.offline.empty_features import listed, outdated_features
 from tondo.features.offline.lake import Lake
 

@@ -22,8 +22,10 @@ from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, stream_actor
 from tondo.app.installation.cluster import Cluster, actor_names, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import processors_here, running_actor
-from tondo.features.definitions import FeatureView
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.join import read_snapshots
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.staged_join import Runner
@@ -37,10 +39,8 @@ from tondo.features.online.memory import MemoryStore
 from tondo.features.online.reader import FeatureReader
 from tondo.features.online.store import Cell, Version
 from tondo.features.online.tail_cells import tail_cells
-from tondo.features.plan import ServicePlan, ViewPlan, resolve
-from tondo.features.progress import Advance
-from tondo.features.sources import Source
 from tondo.features.stream.topics.history import wait_for_history
+from tondo.features.system.progress import Advance
 from tondo.serving.inputs.plan import RequestShape, provenance, request_shape
 from tondo.training.gallery.lock import WriterLock
 

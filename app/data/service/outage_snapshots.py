@@ -12,12 +12,11 @@ from tondo.app.data.service.online import alone
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.records import clear_record
-from tondo.features.definitions import FeatureView
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.views import FeatureView
 from tondo.features.durations import DAY
-from tondo.features.library import Library
 from tondo.features.online.materialize import materialize, view_id
-from tondo.features.plan import resolve
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 Data = dict[str, Any]
 

@@ -8,12 +8,12 @@ from typing import Any
 
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
+from tondo.features.definitions.sources import Source
 from tondo.features.language.expressions import micros
 from tondo.features.offline.lake import with_table_schema
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview, suggested, suggested_rules
-from tondo.features.sources import Source
 
 Data = dict[str, Any]
 

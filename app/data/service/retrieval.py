@@ -13,9 +13,9 @@ from tondo.app.data.service.origins import Origin, record_origin
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import Conflict, DamagedData
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean, is_lake_table
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.dated_spine import Dates, write_dated_spine
 from tondo.features.offline.empty_features import empty_feature_remarks, result_batches
@@ -37,11 +37,11 @@ from tondo.features.offline.training_set import (
     rebuild,
     training_sets,
 )
-from tondo.features.plan import ServicePlan
-from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.files import data_file, omission_remarks
 from tondo.features.reading.format import Format
+from tondo.features.system.progress import Advance
+from tondo.features.values.naming import did_you_mean, is_lake_table
 
 Data = dict[str, Any]
 

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from tondo.app.catalog.chains import homes_of_logs
 from tondo.app.catalog.served_models import projects_in
 from tondo.app.installation.compose import Platform
-from tondo.features.library import Library
-from tondo.features.sources import DEAD_LETTERS, Source
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 
 

@@ -12,13 +12,13 @@ import pyarrow.compute as pc
 
 from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.errors import NotFound
-from tondo.features.dtypes import to_arrow
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.events import LakeEvents
 from tondo.features.offline.lake import Condition, Lake
 from tondo.features.offline.upkeep import KeptLake, Span
 from tondo.features.online import NOWHERE, Position
 from tondo.features.online.consistency import AT, Logged
-from tondo.features.plan import ServicePlan
+from tondo.features.values.dtypes import to_arrow
 from tondo.serving.arms.split import SHADOW
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, table_name
 from tondo.serving.prediction_logs.records import fixed_columns

@@ -6,8 +6,8 @@ from collections import defaultdict
 
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.installation.compose import Platform
-from tondo.features.definitions import FeatureView
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 
 
 def other_readers(platform: Platform, source: Source) -> dict[str, str]:

@@ -12,10 +12,9 @@ from tondo.app.errors import DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.times import written
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library, resolve
 from tondo.features.offline.statistics import Moments, view_statistics
-from tondo.features.plan import resolve
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 Data = dict[str, Any]
 

@@ -19,18 +19,18 @@ from tondo.app.installation.compose import Platform
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.app.streams.service.event_sources import check_no_topic
 from tondo.app.streams.service.processors import processors_here, running_actor
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import BROKEN, REASON, dead_letter_name, open_rows
 from tondo.features.offline.known_rows import known_rows
 from tondo.features.offline.lake import Lake, source_table
 from tondo.features.offline.load_review import added_rows, conflict_remark, conflicts_in, rows_text
 from tondo.features.offline.open_schema import Needed
-from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import TypedRows
-from tondo.features.sources import Source
 from tondo.features.stream.log import EventLog
 from tondo.features.stream.screen import OUTCOMES
+from tondo.features.system.progress import Advance
 
 Data = dict[str, Any]
 

@@ -13,13 +13,13 @@ from typing import Literal
 import pyarrow as pa
 
 from tondo.app.errors import Conflict
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.comparison import Comparison, compare
 from tondo.features.offline.ingest import Screen, digest_of
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.load_review import rows_text
 from tondo.features.offline.loaded_files import current_digests, file_digests
 from tondo.features.reading.table import TypedRows
-from tondo.features.sources import Source
 
 
 @dataclass(frozen=True, slots=True)

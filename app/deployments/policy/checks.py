@@ -9,8 +9,8 @@ from tondo.app.catalog.served_models import deployed_models, plan_of, request_fi
 from tondo.app.catalog.specs import DeploymentSpec, ProjectSpec
 from tondo.app.deployments.policy.rollout import stages
 from tondo.app.errors import DefinitionError
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
+from tondo.features.definitions.library import Library
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.arms.split import CANARY, SHADOW
 
 

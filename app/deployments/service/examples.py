@@ -13,7 +13,7 @@ import pyarrow.parquet as pq
 from tondo.app.data.service.retrieval import find_set
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
-from tondo.features.dtypes import DType, to_arrow
+from tondo.features.values.dtypes import DType, to_arrow
 from tondo.training.gallery import ModelVersion
 
 

@@ -11,7 +11,7 @@ from tondo.app.data.service.served_log import FamilyFilter, logged_row
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.package import Package, load_package
 from tondo.training.package.answer import PREDICTION, Answer
 from tondo.training.package.contributions import contributions, feature_names

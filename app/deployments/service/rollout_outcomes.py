@@ -17,8 +17,8 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.service.live_quality import Period, known_outcomes, logs_of
 from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY
-from tondo.features.plan import resolve
 from tondo.training.package.arrays import Floats
 
 Data = dict[str, Any]

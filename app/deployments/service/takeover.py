@@ -18,11 +18,11 @@ import pyarrow as pa
 from tondo.app.data.service.served_log import package_behind, spine_of
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.served_rows import answers_in
-from tondo.features.dtypes import to_arrow
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.durations import DAY
 from tondo.features.language.derivation import changing_with_time
 from tondo.features.online.reader import FeatureReader
-from tondo.features.plan import ServicePlan
+from tondo.features.values.dtypes import to_arrow
 from tondo.serving.monitoring import DriftPolicy, FeatureDrift, Histogram, check
 from tondo.serving.monitoring.input_counts import histogram_in
 from tondo.training.package import Package

@@ -15,9 +15,9 @@ from tondo.app.errors import (
     TondoError,
     Unavailable,
 )
-from tondo.features.definitions import FeatureView
-from tondo.features.library import Library
-from tondo.features.plan import ServicePlan
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.views import FeatureView
 from tondo.training.artifacts import ArtifactStore
 from tondo.training.package import Package, load_package, validate_in_child
 

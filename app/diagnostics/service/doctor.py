@@ -27,8 +27,8 @@ from tondo.app.installation.home import LEAST_FREE
 from tondo.app.installation.libraries import missing_clients
 from tondo.app.installation.settings import deprecations
 from tondo.features.durations import SECOND
-from tondo.features.extras import install_hint
 from tondo.features.online.store import Version
+from tondo.features.system.extras import install_hint
 
 OK, NOTICE, BROKEN = "ok", "notice", "broken"
 _BEFORE_UP = "Before the next tondo up, run: "

@@ -12,8 +12,7 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.data.service.online import not_online
 from tondo.app.deployments.service.examples import example_of, predict_command
 from tondo.app.installation.compose import Platform
-from tondo.features.library import Library
-from tondo.features.plan import resolve
+from tondo.features.definitions.library import Library, resolve
 from tondo.training.gallery import Gallery, aliases_of
 
 _OPERATOR = Identity("", {EVERYWHERE: Role.OPERATOR})

@@ -28,11 +28,10 @@ from tondo.app.monitoring.service.freshness import Freshness, freshness_of
 from tondo.app.slo.policy.downtime import Downtime
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period
 from tondo.app.slo.service.ledger import LevelLedger
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import MINUTE, SECOND, duration
-from tondo.features.library import Library
 from tondo.features.offline.lake import Lake
-from tondo.features.plan import resolve
-from tondo.features.sources import Source
 
 Data = dict[str, Any]
 _SECONDS = 10.0

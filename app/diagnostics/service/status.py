@@ -19,7 +19,7 @@ from tondo.app.installation.cluster import NAMESPACE, Cluster, connect, read_clu
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import without_home
 from tondo.app.installation.services import Service, running_services, started_services
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library
 from tondo.serving.arms.split import CURRENT
 from tondo.serving.capacity.dedicated_replicas import Own
 from tondo.serving.models.desired import load_state
@@ -168,7 +168,7 @@ def _answer(ask: Callable[[], T], otherwise: T) -> T:
 
 
 def _actor_states(cluster: Cluster) -> dict[str, str]:
-    from tondo.features.ray_internals import list_actors
+    from tondo.features.system.ray_internals import list_actors
 
     # Without an address Ray queries the cluster that was started last on this machine.
     actors = list_actors(cluster.dashboard, limit=1_000)

@@ -7,9 +7,10 @@ from collections.abc import Iterable, Sequence
 from tondo.app.discovery.service.rows import Data, rows_of
 from tondo.app.discovery.service.search import Discovery
 from tondo.app.errors import NotFound
-from tondo.features.definitions import FeatureService, FeatureView, RequestView, Source
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
+from tondo.features.values.naming import did_you_mean
 
 _NAMED = ("FeatureService", "FeatureView", "RequestView", "Source")
 """The kinds that a plain name may refer to, in order of preference."""
@@ -94,7 +95,7 @@ def _view(known: Discovery, library: Library, view: FeatureView | RequestView) -
 
 
 def _service(known: Discovery, library: Library, service: FeatureService) -> Data:
-    from tondo.features.plan import resolve
+    from tondo.features.definitions.library import resolve
 
     plan, thing = resolve(library, service), f"service/{service.name}"
     users = used_by(known, [thing])

@@ -20,8 +20,8 @@ from tondo.app.discovery.policy.words import SearchText, words_in
 from tondo.app.discovery.service.lineage import reads_of
 from tondo.app.discovery.service.rows import UNKNOWN, rows_of
 from tondo.app.errors import Unavailable
-from tondo.features.definitions import FeatureView, RequestView
-from tondo.features.library import Library
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.views import FeatureView, RequestView
 
 _VERSION = 2
 _SCHEMA = """

@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tondo.app.catalog.resources import Resource
-from tondo.features.aggregations import Aggregation
-from tondo.features.definitions import (
+from tondo.features.definitions.joined import joined_column
+from tondo.features.definitions.views import (
     FeatureService,
     FeatureView,
     RequestView,
     ServiceMember,
     ViewRole,
 )
-from tondo.features.joined import joined_column
+from tondo.features.language.aggregations import Aggregation
 
 Read = tuple[str, str]
 """A reader and what it reads."""

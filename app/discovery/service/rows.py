@@ -6,11 +6,11 @@ from typing import Any
 
 from tondo.app.catalog.feature_text import written
 from tondo.app.errors import TondoError
-from tondo.features.aggregations import Aggregation
-from tondo.features.definitions import FeatureView, RequestView
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.views import FeatureView, RequestView
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr
-from tondo.features.library import Library
-from tondo.features.windows import hop_of
+from tondo.features.values.windows import hop_of
 
 Data = dict[str, Any]
 REQUEST = "(request)"
@@ -57,7 +57,7 @@ def columns_of(view: FeatureView | RequestView, feature: Aggregation | Expr) -> 
 
 def _dtypes(library: Library, view: FeatureView | RequestView) -> dict[str, str]:
     """The types of a view's features; none if a source's table does not exist yet."""
-    from tondo.features.plan import resolve
+    from tondo.features.definitions.library import resolve
 
     try:
         if isinstance(view, FeatureView):

@@ -16,8 +16,8 @@ from tondo.app.catalog.store import Catalog
 from tondo.app.discovery.policy.words import SearchText, meant
 from tondo.app.discovery.service.index import FeatureIndex, Filters
 from tondo.app.installation.compose import Platform
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
+from tondo.features.definitions.library import Library
+from tondo.features.values.naming import did_you_mean
 
 Data = dict[str, Any]
 

@@ -14,9 +14,9 @@ from tondo.app.erasure.service.proof import write_proof
 from tondo.app.erasure.service.scope import Scope, scope_of
 from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.compose import Platform
-from tondo.features.library import Library
-from tondo.features.progress import Advance
-from tondo.features.subject import Subject
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.subject import Subject
+from tondo.features.system.progress import Advance
 
 
 def erase(

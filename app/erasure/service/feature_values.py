@@ -6,11 +6,12 @@ from collections.abc import Iterable, Mapping
 from itertools import chain
 
 from tondo.app.erasure.service.lineage import Lineage
-from tondo.features.aggregations import Aggregation
-from tondo.features.definitions import FeatureView, RequestView, Source, ViewRole
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView, RequestView, ViewRole
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import read_features
 from tondo.features.language.expressions import Col, Expr
-from tondo.features.plan import ServicePlan
 
 KeyValues = dict[str, bool]
 """Columns or features that can have the key: True if also as a number, False if only as text.

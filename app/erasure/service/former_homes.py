@@ -7,7 +7,7 @@ import shlex
 
 from tondo.app.erasure.service.proof import key_hash, proof_of
 from tondo.app.installation.home import Home
-from tondo.features.subject import Subject
+from tondo.features.definitions.subject import Subject
 
 
 def former_homes(home: Home, subject: Subject) -> tuple[list[str], list[str]]:

@@ -14,22 +14,21 @@ from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.runs.service.request import family_of
-from tondo.features.definitions import (
+from tondo.features.definitions.fingerprint import is_meaning
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.subject import is_compound
+from tondo.features.definitions.views import (
     Definition,
-    Entity,
     FeatureService,
     FeatureView,
     RequestView,
     ServiceMember,
-    Source,
     ViewRole,
 )
-from tondo.features.dtypes import DType, from_arrow
-from tondo.features.fingerprint import is_meaning
 from tondo.features.language.derivation import read_features
-from tondo.features.library import Library
-from tondo.features.plan import ServicePlan
-from tondo.features.subject import is_compound
+from tondo.features.values.dtypes import DType, from_arrow
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 T = TypeVar("T")

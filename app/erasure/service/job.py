@@ -30,10 +30,10 @@ from tondo.app.installation.audit_log.entries import FAILED
 from tondo.app.installation.audit_log.record import PLATFORM, on_record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
-from tondo.features.progress import Advance
-from tondo.features.subject import Subject
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.subject import Subject
+from tondo.features.system.progress import Advance
+from tondo.features.values.naming import did_you_mean
 
 Data = dict[str, Any]
 _OUTSIDE = (

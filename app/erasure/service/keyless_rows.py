@@ -16,8 +16,8 @@ import pyarrow.compute as pc
 
 from tondo.app.data.service.origins import Origin
 from tondo.app.erasure.service.survey import Survey, fullest
+from tondo.features.definitions.subject import is_among, is_compound
 from tondo.features.offline.training_set import schema_of
-from tondo.features.subject import is_among, is_compound
 
 
 def keyless_rows(survey: Survey, origins: Iterable[Origin], copy: Path) -> Iterator[pa.Table]:

@@ -16,9 +16,9 @@ from itertools import chain, product
 
 from tondo.app.data.service.origins import Origin
 from tondo.app.erasure.service.inventory import BatchTable, Columns, EntityId, Inventory, Owned, Use
-from tondo.features.definitions import Entity, FeatureView, Source
-from tondo.features.dtypes import DType
-from tondo.features.sources import DEAD_LETTERS
+from tondo.features.definitions.sources import DEAD_LETTERS, Entity, Source
+from tondo.features.definitions.views import FeatureView
+from tondo.features.values.dtypes import DType
 
 Answers = dict[Columns, bool | None]
 """Whether columns hold the entity's keys; None if that is not known."""

@@ -29,6 +29,8 @@ from tondo.app.erasure.service.scope import Scope, online_views
 from tondo.app.erasure.service.survey import SubjectEvents, Survey
 from tondo.app.errors import Conflict
 from tondo.app.streams.service.processors import checkpoint_folder
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.subject import Subject
 from tondo.features.offline.ingest import REPLACED
 from tondo.features.offline.lake import OFFSET, PARTITION, Erased, Lake, Matcher
 from tondo.features.offline.training_set import (
@@ -38,14 +40,12 @@ from tondo.features.offline.training_set import (
     has_rows_of,
 )
 from tondo.features.online.store import OnlineStore
-from tondo.features.sources import Source
 from tondo.features.stream.checkpoint import erase_cells
 from tondo.features.stream.checkpoint_metadata import QUARANTINE
 from tondo.features.stream.ids import SPACE as IDS
 from tondo.features.stream.joins import has_ids
 from tondo.features.stream.message_letters import RAW, VALUE
 from tondo.features.stream.snapshots import Snapshots
-from tondo.features.subject import Subject
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 

@@ -11,7 +11,7 @@ from typing import Any
 import orjson
 
 from tondo.app.access.keys import write_private
-from tondo.features.subject import Subject
+from tondo.features.definitions.subject import Subject
 
 Data = dict[str, Any]
 _SALT_BYTES = 32

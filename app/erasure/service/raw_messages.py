@@ -13,8 +13,8 @@ from uuid import UUID
 import pyarrow as pa
 
 from tondo.app.erasure.policy.matching import KeyMatcher, Match
+from tondo.features.definitions.subject import Subject
 from tondo.features.stream.message_letters import MESSAGE, RAW, raw_bytes
-from tondo.features.subject import Subject
 
 _ESCAPES = re.compile(rb'(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+')
 _MOST_LAYERS = 4

@@ -22,13 +22,13 @@ from tondo.app.errors import BadInput, Conflict, DamagedData
 from tondo.app.installation.audit_log.entries import REFUSED
 from tondo.app.installation.audit_log.record import mark_recorded
 from tondo.app.installation.compose import Platform
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import from_data
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.subject import Subject
 from tondo.features.offline.training_set import RECORD, load_training_set
-from tondo.features.plan import ServicePlan
-from tondo.features.serial import from_data
-from tondo.features.sources import Source
-from tondo.features.subject import Subject
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX, family_table, table_name
 from tondo.training.caching.cache import family_of_output
 

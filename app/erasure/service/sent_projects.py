@@ -15,10 +15,10 @@ import pyarrow.compute as pc
 from tondo.app.erasure.service.scope import Scope
 from tondo.app.errors import BadInput
 from tondo.app.runs.service.model_files import sent_for
+from tondo.features.definitions.subject import Subject
 from tondo.features.reading.files import DataFile, data_file, file_digest
 from tondo.features.reading.format import Format
 from tondo.features.reading.table import WholeFiles
-from tondo.features.subject import Subject
 
 
 def sent_files_with_key(scope: Scope) -> Iterator[Path]:

@@ -23,17 +23,17 @@ from tondo.app.erasure.service.scope import Scope
 from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.features.algebra.view import event_ids
-from tondo.features.definitions import FeatureView
-from tondo.features.dtypes import DType, to_arrow
-from tondo.features.keys import key_bytes
+from tondo.features.definitions.sources import DEAD_LETTERS, Entity, Source
+from tondo.features.definitions.subject import Subject, is_compound
+from tondo.features.definitions.views import FeatureView
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Snapshot
 from tondo.features.outside.table import open_outside
-from tondo.features.sources import DEAD_LETTERS, Entity, Source
 from tondo.features.stream.ids import id_digests
 from tondo.features.stream.intake import check_finished
 from tondo.features.stream.log import first_kept
-from tondo.features.subject import Subject, is_compound
+from tondo.features.values.dtypes import DType, to_arrow
+from tondo.features.values.keys import key_bytes
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 
 _EVENTS = 10_000

@@ -22,7 +22,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.records import clear_record
 from tondo.app.models.service.versions import move_alias
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 Data = dict[str, Any]
 _WHO = "tondo experiment"

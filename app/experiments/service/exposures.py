@@ -12,9 +12,9 @@ import pyarrow.compute as pc
 from tondo.app.data.service.served_log import request_ids, spine_of
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Ints
-from tondo.features.dtypes import to_arrow
-from tondo.features.naming import did_you_mean
-from tondo.features.plan import ServicePlan
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.values.dtypes import to_arrow
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.arms.split import CURRENT, SHADOW
 
 _BETWEEN = "\x1f"

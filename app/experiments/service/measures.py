@@ -15,8 +15,8 @@ from tondo.app.catalog.specs import OF_MODEL, QUALITY, MetricSpec
 from tondo.app.errors import BadInput
 from tondo.app.experiments.policy.statistics import Floats, Ints, unit_means
 from tondo.app.experiments.service.exposures import Exposures, unit_keys
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.lake import Condition, Lake
+from tondo.features.values.naming import did_you_mean
 from tondo.training.metrics import MEASURES, Outcomes
 from tondo.training.package.answer import Answer
 

@@ -34,7 +34,7 @@ from tondo.app.experiments.service.study import Study, study_of
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.service.live_quality import known_outcomes
 from tondo.app.times import written
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 Data = dict[str, Any]
 _MOST_SEGMENTS = 20

@@ -19,8 +19,9 @@ from tondo.app.experiments.service.exposures import Exposures, exposures, scored
 from tondo.app.experiments.service.measures import formula_of
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
+from tondo.features.definitions.library import resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.plan import ServicePlan, resolve
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel
 from tondo.training.metrics import RISING

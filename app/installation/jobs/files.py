@@ -9,7 +9,7 @@ from typing import Any
 import orjson
 
 from tondo.app.errors import AppError, TondoError
-from tondo.features.boundary import summary_of, wrapped
+from tondo.features.system.boundary import summary_of, wrapped
 
 _RESULT, _PROGRESS, _ERROR = "result.json", "progress.json", "error.json"
 

@@ -9,7 +9,7 @@ from typing import Any
 
 from tondo.app.errors import AppError, Conflict, NotFound, Unavailable
 from tondo.app.installation.cluster import Cluster, quiet_ray
-from tondo.features.ray_internals import job_client
+from tondo.features.system.ray_internals import job_client
 
 _POLL_SECONDS = 0.5
 _CHORE = "chore"

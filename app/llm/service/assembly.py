@@ -22,7 +22,7 @@ from tondo.app.installation.gateway_home import LlmHome
 from tondo.app.installation.other_nodes import beside
 from tondo.app.installation.settings import CONFIGS
 from tondo.app.llm.service.ledger import start_ledger
-from tondo.features.yaml_text import read_yaml_text
+from tondo.features.values.yaml_text import read_yaml_text
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import FeaturesConfig, GatewayConfig, read_config
@@ -62,7 +62,7 @@ def write_default_config(home: LlmHome) -> bool:
 def build_gateway(home: str, replica: str) -> GatewayApp:
     """Builds a gateway for the installation at ``home``; Serve calls this in each replica."""
     from tondo.app.llm.service.ledger import open_ledger
-    from tondo.features.ray_internals import listen_on_own_address
+    from tondo.features.system.ray_internals import listen_on_own_address
     from tondo.genai_gateway.on_ray import RayMeters
     from tondo.serving.web.response_buffering import answer_in_one_write
     from tondo.serving.web.shell import FastLane

@@ -15,7 +15,7 @@ import yaml
 
 from tondo.app.errors import BadInput
 from tondo.app.llm.service.gateway_client import LlmClient
-from tondo.features.yaml_text import as_json, as_written, read_yaml_text
+from tondo.features.values.yaml_text import as_json, as_written, read_yaml_text
 from tondo.genai_gateway.errors import BadRequest
 from tondo.genai_gateway.prompts.evaluation import (
     Comparison,

@@ -10,7 +10,7 @@ from typing import Any
 
 from tondo.app.access.keys import locked, write_private
 from tondo.app.errors import BadInput, Conflict, NotFound
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.genai_gateway.errors import ConfigurationError
 from tondo.genai_gateway.keys import caller_of, digest
 

@@ -8,7 +8,7 @@ from typing import Any
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.features.yaml_text import as_json, as_written, read_yaml_text
+from tondo.features.values.yaml_text import as_json, as_written, read_yaml_text
 
 _TEXTS = frozenset({"stop", "name", "title", "description", "required", "pattern", "user"})
 """Settings of a request, and keywords of a JSON schema, whose values are text."""

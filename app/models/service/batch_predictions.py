@@ -21,6 +21,7 @@ from tondo.app.installation.audit_log.record import failure_on_record, on_record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT, batch_table, predictions_table
 from tondo.app.quotas.service.storage import StorageQuota
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.empty_features import empty_feature_remarks
 from tondo.features.offline.lake import Lake, TableSpec
@@ -33,11 +34,10 @@ from tondo.features.offline.outputs import (
 )
 from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.text_constants import join_constant_remarks
-from tondo.features.progress import Advance
 from tondo.features.reading.column import Remarks
 from tondo.features.reading.format import Format
-from tondo.features.sources import Source
-from tondo.features.storage import open_storage
+from tondo.features.system.progress import Advance
+from tondo.features.system.storage import open_storage
 from tondo.serving.batch import ADDED, BatchModel, check_columns, predict_file
 from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.package import load_package

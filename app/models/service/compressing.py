@@ -18,8 +18,8 @@ from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.run_folder import at_work
 from tondo.app.runs.service.served_training import SERVED_AT, logged_features, versions_that_read
 from tondo.app.runs.service.trainers import near_trainer
-from tondo.features.plan import ServicePlan
-from tondo.features.progress import Advance
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.system.progress import Advance
 from tondo.training.compression.variants import ORIGINAL, Variant, choose, variants
 from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.package import load_package

@@ -9,8 +9,8 @@ from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.models.service.rebuild import recorded_run
 from tondo.app.runs.service.trainers import near_trainer
-from tondo.features.fingerprint import covers
-from tondo.features.progress import Advance
+from tondo.features.definitions.fingerprint import covers
+from tondo.features.system.progress import Advance
 from tondo.training import steps
 from tondo.training.comparison import FEWEST_ROWS, unseen_rows
 from tondo.training.dataset import Split

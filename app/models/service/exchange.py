@@ -17,7 +17,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.models.service.bundle import Bundle, is_bundle, open_bundle, write_bundle
 from tondo.app.runs.service.request import RunRequest
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.training.gallery import ModelVersion, check_whole, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries

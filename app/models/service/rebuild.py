@@ -24,13 +24,14 @@ from tondo.app.runs.service.request import new_run_id
 from tondo.app.runs.service.trainers import trainer_of
 from tondo.app.runs.service.training_quota import training_slot
 from tondo.app.runs.service.user_errors import user_errors
+from tondo.features.definitions.library import resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.join import local_join
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.offline.training_set import rebuild as rebuild_set
-from tondo.features.plan import ServicePlan, resolve
-from tondo.features.progress import Advance
-from tondo.features.project_folders import import_folders
 from tondo.features.reading.files import file_digest
+from tondo.features.system.progress import Advance
+from tondo.features.system.project_folders import import_folders
 from tondo.training.canvas import CanvasModel
 from tondo.training.compression.distillation import SERVED_ROWS, STUDENT_OF, student
 from tondo.training.dataset import TrainingFrame

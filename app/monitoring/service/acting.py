@@ -22,7 +22,7 @@ from tondo.app.monitoring.service.drift import DriftResult, because, check_drift
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training import begin
 from tondo.features.errors import is_transient
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 
 Train = Callable[[RunRequest], None]
 DRIFTED, STEADY, STALE, UNKNOWN = "Drifted", "Steady", "Stale", "Unknown"

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import math
 
+from tondo.features.definitions.plan import RequestPlan, ServicePlan
 from tondo.features.durations import DAY, HOUR, MINUTE
 from tondo.features.language.expressions import Call, uses_query_time, walk
-from tondo.features.plan import RequestPlan, ServicePlan
 
 _CYCLES = {
     "second": MINUTE,

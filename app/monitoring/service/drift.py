@@ -41,10 +41,10 @@ from tondo.app.runs.service.training_quota import TrainingQuotas
 from tondo.app.times import written
 from tondo.features.algebra.view import micros
 from tondo.features.errors import DamagedData
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.join import join_table
 from tondo.features.offline.lake import Condition
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import (
     DriftPolicy,
     DriftReport,

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.times import written
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import events_of
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.sources import Source
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,13 +24,14 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.model_files import model_file, own_model
 from tondo.app.times import written
+from tondo.features.definitions.library import resolve
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.join import local_join
 from tondo.features.offline.labels import Label, label_plan
 from tondo.features.offline.lake import Condition, Lake, with_table_schema
 from tondo.features.online.consistency import AT
-from tondo.features.plan import ServicePlan, resolve
-from tondo.features.progress import Advance
-from tondo.features.sources import Source
+from tondo.features.system.progress import Advance
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.canvas import CanvasModel, Spine
 from tondo.training.dataset import label_values

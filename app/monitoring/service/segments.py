@@ -9,8 +9,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput, NotFound
-from tondo.features.naming import did_you_mean
 from tondo.features.offline.training_set import load_training_set
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.monitoring import Histogram
 from tondo.serving.monitoring.input_counts import histogram_in
 from tondo.training.package.baseline import binned_values, bins_of, text_bins, with_codes

@@ -18,8 +18,9 @@ from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.times import written
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan, ViewPlan
 from tondo.features.durations import duration
-from tondo.features.library import Library
 from tondo.features.offline.events import events_of
 from tondo.features.offline.join import columns_read, read_snapshots
 from tondo.features.offline.lake import OFFSET, PARTITION, Condition, Lake
@@ -27,8 +28,7 @@ from tondo.features.offline.upkeep import KeptLake
 from tondo.features.online import consistency
 from tondo.features.online.consistency import Logged
 from tondo.features.online.rejoined import rejoined
-from tondo.features.plan import ServicePlan, ViewPlan, resolve
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.serving.prediction_logs.records import fixed_columns
 
 Data = dict[str, Any]

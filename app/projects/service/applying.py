@@ -28,9 +28,9 @@ from tondo.app.projects.service.leftovers import leftover_warnings
 from tondo.app.projects.service.loading.paths import check_against_tables, load_path, load_paths
 from tondo.app.projects.service.references import unknown_references
 from tondo.app.projects.service.unmatched_names import unmatched_names
-from tondo.features.definitions import FeatureView
-from tondo.features.library import Library
-from tondo.features.sources import Source
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 
 Data = dict[str, Any]
 

@@ -14,7 +14,8 @@ from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
-from tondo.features.definitions import FeatureView, Source
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import TondoError
 
 Data = dict[str, Any]

@@ -12,7 +12,7 @@ from tondo.app.catalog.version_facts import metrics_in
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.source_lines import location_prefix
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, Search
 
 

@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 import yaml
 
 from tondo.app.errors import BadInput
-from tondo.features.project_folders import PROJECT_FILES
+from tondo.features.system.project_folders import PROJECT_FILES
 
 _LARGEST = 100_000_000
 

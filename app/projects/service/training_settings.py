@@ -9,9 +9,9 @@ import yaml
 
 from tondo.app.errors import BadInput
 from tondo.app.times import read_length
-from tondo.features.checks import how_to_write, is_round_in_another_unit
 from tondo.features.durations import SECOND, Duration, duration
-from tondo.features.yaml_text import as_written, read_yaml_text, typed
+from tondo.features.values.checks import how_to_write, is_round_in_another_unit
+from tondo.features.values.yaml_text import as_written, read_yaml_text, typed
 
 _NAMES = ("baselines", "without")
 """The settings whose values are names, whatever they look like."""

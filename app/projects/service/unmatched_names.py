@@ -21,8 +21,8 @@ from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.loading.chain_conditions import check_chain
 from tondo.app.projects.service.loading.source_lines import location_prefix
-from tondo.features.naming import did_you_mean, short_name
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
+from tondo.features.values.naming import did_you_mean, short_name
 from tondo.training.gallery import read_reference
 from tondo.training.kinds import KINDS
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from tondo.app.catalog.resources import Resource, is_default_monitor
 from tondo.app.errors import QuotaTooSmall
 from tondo.app.quotas.policy.usage import quotas_of
-from tondo.features.definitions import Source
+from tondo.features.definitions.sources import Source
 from tondo.serving.inputs.policy import USUAL_TIER
 
 _WORDS: Mapping[str, str] = {

@@ -21,10 +21,10 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT
 from tondo.app.quotas.policy.data import GB, DataUsage, data_quotas_of
 from tondo.app.quotas.service.footprints import Footprints
+from tondo.features.definitions.sources import DEAD_LETTERS, Source
 from tondo.features.durations import DAY, HOUR
 from tondo.features.offline.footprint import Footprint, loads
 from tondo.features.offline.upkeep import KeptLake
-from tondo.features.sources import DEAD_LETTERS, Source
 from tondo.features.stream.log import EventLog
 from tondo.serving.prediction_logs.buffer import family_table, table_name
 

@@ -15,11 +15,11 @@ from tondo.app.errors import QuotaUsedUp
 from tondo.app.installation.compose import Platform
 from tondo.app.quotas.policy.data import Addition, DataQuotas, data_quotas_of, refusal_of
 from tondo.app.quotas.service.data_usage import UsageMeter
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
 from tondo.features.offline.ingest import Range, Screen, open_intake
 from tondo.features.offline.known_rows import known_rows
 from tondo.features.reading.table import TypedRows
-from tondo.features.sources import Source
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,9 +24,9 @@ from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.limited_process import run_limited
 from tondo.app.runs.service.trainers import trainer_of
 from tondo.app.runs.service.user_errors import user_errors
-from tondo.features.compute_time import ComputeTime, count, counted, measured
 from tondo.features.errors import TondoError, Unavailable, is_transient
-from tondo.features.project_folders import import_folders
+from tondo.features.system.compute_time import ComputeTime, count, counted, measured
+from tondo.features.system.project_folders import import_folders
 from tondo.training import steps
 from tondo.training.caching.cache import StepCache
 from tondo.training.canvas import STEPS, Resources

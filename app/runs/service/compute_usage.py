@@ -17,7 +17,7 @@ import orjson
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.quotas.policy.usage import WINDOW
-from tondo.features.compute_time import ComputeTime, Meter
+from tondo.features.system.compute_time import ComputeTime, Meter
 
 USAGE_FILE = "compute.json"
 """The name of the file in a run's folder."""

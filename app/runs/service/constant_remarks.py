@@ -8,14 +8,14 @@ from pathlib import Path
 
 import pyarrow as pa
 
-from tondo.features.dtypes import from_arrow
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import TondoError
 from tondo.features.language.expressions import Call
 from tondo.features.offline.lake import Lake
 from tondo.features.offline.text_constants import ConstantCheck
 from tondo.features.offline.training_set import load_training_set
 from tondo.features.offline.value_origins import ColumnReader, NameScope
-from tondo.features.plan import ServicePlan
+from tondo.features.values.dtypes import from_arrow
 from tondo.training.canvas import CanvasModel
 from tondo.training.spine import spine_table
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from tondo.app.installation.settings import TrainingSettings
-from tondo.features.compute_time import ComputeTime
+from tondo.features.system.compute_time import ComputeTime
 from tondo.training.gallery import ModelVersion
 
 _HOUR_S = 3600

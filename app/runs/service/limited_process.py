@@ -11,8 +11,8 @@ from pathlib import Path
 
 import psutil
 
-from tondo.features.child_process import importing_tondo
 from tondo.features.durations import SECOND, duration
+from tondo.features.system.child_process import importing_tondo
 
 _WATCH_SECONDS = 0.2
 

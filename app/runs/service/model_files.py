@@ -13,7 +13,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_project import project_here
 from tondo.app.projects.service.loading.paths import find_model, load_model
 from tondo.app.runs.service.user_errors import user_errors
-from tondo.features.project_folders import DEFINITIONS_FILE, import_folders
+from tondo.features.system.project_folders import DEFINITIONS_FILE, import_folders
 from tondo.training.canvas import CanvasModel
 
 

@@ -9,7 +9,7 @@ from tondo.app.catalog.model_versions import main_metrics
 from tondo.app.catalog.run_status import SUCCEEDED
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
-from tondo.features.serial import canonical
+from tondo.features.definitions.serial import canonical
 from tondo.training.caching.keys import definition_data, frame_digest, seen_by
 from tondo.training.canvas import STEPS, CanvasModel
 from tondo.training.promotion import Hold, Promote

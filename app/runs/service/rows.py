@@ -19,11 +19,12 @@ from tondo.app.installation.compose import Platform
 from tondo.app.projects.service.applying import own_library
 from tondo.app.runs.service.model_files import project_of
 from tondo.app.runs.service.served_training import SERVED_AT, served_frame, versions_that_read
-from tondo.features.fingerprint import covers
+from tondo.features.definitions.fingerprint import covers
+from tondo.features.definitions.library import resolve
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col
 from tondo.features.offline.join import Join, local_join, read_snapshots
 from tondo.features.offline.training_set import build_training_set
-from tondo.features.plan import ServicePlan, resolve
 from tondo.training import comparison
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame, read_frame

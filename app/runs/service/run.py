@@ -45,16 +45,16 @@ from tondo.app.runs.service.signed_columns import checking_signature, in_signed_
 from tondo.app.runs.service.trainers import importing, near_trainer, noting_unused, trainer_of
 from tondo.app.runs.service.tuning import check_search, searched
 from tondo.app.runs.service.user_errors import user_errors
-from tondo.features.number_text import score_text
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
 from tondo.features.offline.column_history import missing_spine_history
 from tondo.features.offline.column_periods import column_period_remarks
 from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.training_set import load_training_set, read_bad_values
 from tondo.features.outside.table import open_outside
-from tondo.features.plan import ServicePlan
-from tondo.features.progress import Advance
-from tondo.features.project_folders import import_folders
+from tondo.features.system.progress import Advance
+from tondo.features.system.project_folders import import_folders
+from tondo.features.values.number_text import score_text
 from tondo.training.caching.cache import StepCache
 from tondo.training.caching.keys import Project
 from tondo.training.canvas import STEPS, CanvasModel

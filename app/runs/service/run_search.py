@@ -9,7 +9,7 @@ from typing import Any
 
 from tondo.app.errors import BadInput
 from tondo.app.times import read_moment
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.metrics import RISING
 
 Run = Mapping[str, Any]

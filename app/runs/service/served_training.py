@@ -23,11 +23,11 @@ from tondo.app.data.service.served_log import (
 )
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
-from tondo.features.fingerprint import covers
+from tondo.features.definitions.fingerprint import covers
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.plan import ServicePlan
 from tondo.features.reading.files import file_digest
-from tondo.features.sources import Source
 from tondo.serving.prediction_logs.buffer import LOG_PREFIX
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import TrainingFrame

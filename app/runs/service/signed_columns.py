@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from tondo.app.errors import BadInput
-from tondo.features.plan import ServicePlan
+from tondo.features.definitions.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.package import MatrixColumn, matrix_columns

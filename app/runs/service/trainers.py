@@ -13,9 +13,9 @@ from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.installation.compose import Platform
 from tondo.app.runs.service.request import RunRequest
 from tondo.app.times import written
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.errors import DamagedData
 from tondo.features.language.expressions import col
-from tondo.features.plan import ServicePlan
 from tondo.training.canvas import CanvasModel
 from tondo.training.elsewhere import IMPORTED, UNTIL
 from tondo.training.package import MatrixColumn, matrix_columns

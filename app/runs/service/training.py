@@ -48,7 +48,7 @@ from tondo.app.runs.service.runs import record_run
 from tondo.app.runs.service.trainers import as_given
 from tondo.app.runs.service.training_quota import refuse_over_quota, training_slot
 from tondo.app.runs.service.training_slots import admission_lock
-from tondo.features.progress import Advance
+from tondo.features.system.progress import Advance
 from tondo.training.canvas import Resources
 from tondo.training.provenance import code_state
 

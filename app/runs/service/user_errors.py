@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tondo.app.errors import Cancelled, TondoError
 from tondo.app.runs.service.run_folder import is_interrupt
-from tondo.features.extras import install_hint
+from tondo.features.system.extras import install_hint
 from tondo.training.errors import TrainingError
 
 _FRAME = re.compile(r'File "([^"\n]+)", line (\d+)')

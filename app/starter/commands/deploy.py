@@ -16,8 +16,8 @@ from tondo.app.client.remote import Remote
 from tondo.app.data.service.load_remarks import left_out_remarks, rejection_remarks
 from tondo.app.errors import Conflict, Unavailable
 from tondo.app.resources.service.waiting import wait_for
-from tondo.features.naming import short_name
-from tondo.features.number_text import score_text
+from tondo.features.values.naming import short_name
+from tondo.features.values.number_text import score_text
 
 Data = dict[str, Any]
 _STEADY_SECONDS = 120.0

@@ -20,7 +20,7 @@ import pyarrow.csv as csv
 
 from tondo.app.errors import BadInput, Conflict
 from tondo.app.starter.service.gitignore import write_gitignore
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 _TEMPLATES = Path(__file__).resolve().parents[3] / "examples" / "templates"
 _NAME = re.compile(r"[a-z][a-z0-9_]*")

@@ -18,8 +18,8 @@ from tondo.app.quotas.policy.data import Addition
 from tondo.app.quotas.service.events import EventQuotas
 from tondo.app.streams.service.event_sources import check_no_topic, check_streamed
 from tondo.app.streams.service.processors import node_id, streamed_source
+from tondo.features.definitions.sources import Source
 from tondo.features.reading.column import Remarks
-from tondo.features.sources import Source
 from tondo.features.stream.intake import placed_rows
 from tondo.features.stream.push import SharedAppender, read_events, typed_events
 from tondo.serving.logs import TRACEPARENT, Ids, log_as_json, working_on

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from tondo.app.errors import Conflict, NotFound, Unavailable
 from tondo.app.installation.compose import Platform
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
 
 if TYPE_CHECKING:
     from tondo.serving.web.shell import EventSink

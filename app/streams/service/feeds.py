@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, BinaryIO
 from tondo.app.errors import BadInput, Unavailable
 from tondo.app.installation.compose import kafka_topic, platform_at
 from tondo.app.installation.settings import StreamSettings
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND
-from tondo.features.sources import Source
 from tondo.features.stream.topics.place import topic_place
 
 if TYPE_CHECKING:

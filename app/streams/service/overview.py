@@ -9,9 +9,9 @@ from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import FILE, REASON, dead_letter_name
 from tondo.features.offline.lake import Lake, Snapshot
-from tondo.features.sources import Source
 
 Data = dict[str, Any]
 _ANSWER_SECONDS = 2.0

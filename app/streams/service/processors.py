@@ -21,10 +21,10 @@ from tondo.app.installation.cluster import NAMESPACE
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.settings import lacking_for_nodes
 from tondo.app.streams.service.feeds import open_only_feed
-from tondo.features.definitions import FeatureView
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
-from tondo.features.sources import Source
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.logs import label_lines, log_as_json
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
 from tondo.app.streams.service.processors import running_actor
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
 
 
 def replay(platform: Platform, name: str) -> dict[str, Any]:

@@ -18,9 +18,9 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import lacking_for_nodes
 from tondo.app.streams.policy.placement import crowded, emptiest
 from tondo.app.streams.service.processors import start_worker
-from tondo.features.ray_internals import is_selected
-from tondo.features.serial import to_data
-from tondo.features.sources import Source
+from tondo.features.definitions.serial import to_data
+from tondo.features.definitions.sources import Source
+from tondo.features.system.ray_internals import is_selected
 from tondo.serving.capacity.node_pools import FOR_SERVING
 
 _ANSWER_SECONDS = 2.0

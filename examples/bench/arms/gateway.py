@@ -12,7 +12,7 @@ from typing import Any
 from tondo.app.cluster.service.ports import free_port
 from tondo.examples.bench.arms.echo import echo
 from tondo.examples.bench.processes import HOST
-from tondo.features.child_process import importing_tondo
+from tondo.features.system.child_process import importing_tondo
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config

@@ -6,8 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from tondo.features.aggregations import COUNTS, Aggregation
-from tondo.features.dtypes import DType
+from tondo.features.language.aggregations import COUNTS, Aggregation
 from tondo.features.language.derivation import located
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.scalar_functions import TIME_PARTS
@@ -30,6 +29,7 @@ from tondo.features.language.units.quantities import (
 from tondo.features.language.units.scales import ScaleCheck
 from tondo.features.language.units.sums import add_to_time, in_one_unit, is_rate_constant
 from tondo.features.language.units.terms import Term, number_in, with_args
+from tondo.features.values.dtypes import DType
 
 Feature = TypeVar("Feature", bound=Aggregation | Expr)
 

@@ -6,9 +6,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
 
-from tondo.features.aggregations import Aggregation
-from tondo.features.dtypes import DType
 from tondo.features.durations import MINUTE
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Lit, Ref
 from tondo.features.language.units.findings import Findings
 from tondo.features.language.units.quantities import (
@@ -18,6 +17,7 @@ from tondo.features.language.units.quantities import (
     says_microseconds,
 )
 from tondo.features.language.units.terms import number_in
+from tondo.features.values.dtypes import DType
 
 _COMPARISONS = frozenset({"lt", "le", "gt", "ge", "eq", "ne", "is_in"})
 _CHOICES = frozenset({"clip", "fill_null", "if"})

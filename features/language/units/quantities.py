@@ -6,7 +6,6 @@ import math
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 
-from tondo.features.dtypes import DType
 from tondo.features.durations import (
     DAY,
     HOUR,
@@ -16,6 +15,7 @@ from tondo.features.durations import (
     is_duration,
     is_multiple,
 )
+from tondo.features.values.dtypes import DType
 
 PLAUSIBLE_TIMES = (6 * 10**14, 42 * 10**14)
 """About the years 1989 to 2103, in µs since 1970."""

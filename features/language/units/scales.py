@@ -10,8 +10,8 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from tondo.features.aggregations import Aggregation
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, is_multiple
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Expr, Ref
 from tondo.features.language.units.findings import has_lost_its_unit
 from tondo.features.language.units.names import nearest_unit, unit_call, unit_in_name, unit_name

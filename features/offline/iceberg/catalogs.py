@@ -11,7 +11,7 @@ from pyiceberg.catalog.rest import RestCatalog
 from pyiceberg.utils.config import Config
 
 from tondo.features.errors import NotFound
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 
 HINT = "Check the catalog in .pyiceberg.yaml, and the credentials in the environment."
 _STORAGE = {"s3.region": "AWS_REGION", "s3.endpoint": "AWS_ENDPOINT_URL"}

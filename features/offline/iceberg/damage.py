@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 from pyiceberg.io import FileIO
 
 from tondo.features.errors import DamagedData
-from tondo.features.offline.lake_files import is_local
+from tondo.features.system.lake_files import is_local
 
 
 def check_readable(io: FileIO, locations: Iterable[str]) -> None:

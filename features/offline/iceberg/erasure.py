@@ -34,7 +34,7 @@ from tondo.features.offline.iceberg.copies import Copies
 from tondo.features.offline.iceberg.files import KnownFiles, files_below, remove, written_by
 from tondo.features.offline.iceberg.heads import Heads
 from tondo.features.offline.lake import Erased, Matcher, OnStep
-from tondo.features.offline.lake_files import sync
+from tondo.features.system.lake_files import sync
 
 Read: TypeAlias = Callable[[DataFile, Sequence[str] | None], pa.Table]
 """Reads the rows of a data file, with some columns or all."""

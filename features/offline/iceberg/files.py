@@ -19,7 +19,7 @@ from pyiceberg.typedef import EMPTY_DICT, Properties
 from sqlalchemy.exc import SQLAlchemyError
 
 from tondo.features.errors import Conflict, Unavailable
-from tondo.features.offline.lake_files import file_system
+from tondo.features.system.lake_files import file_system
 
 
 class LakeIO(PyArrowFileIO):  # type: ignore[misc]

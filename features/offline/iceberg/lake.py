@@ -26,7 +26,6 @@ from pyiceberg.manifest import DataFile
 from pyiceberg.table import FileScanTask, Table
 from sqlalchemy import delete, event, insert, select
 
-from tondo.features.clock import Clock, SystemClock
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.iceberg.damage import check_readable
 from tondo.features.offline.iceberg.erasure import Erasure
@@ -64,11 +63,12 @@ from tondo.features.offline.lake import (
     unknown_snapshot,
     unknown_table,
 )
-from tondo.features.offline.lake_files import file_system, is_local
 from tondo.features.offline.lake_place import CATALOG, LakePlace
 from tondo.features.offline.null_counts import NullCounts
 from tondo.features.offline.upkeep import Compacted, Freed, Replaced, Span, Verdict
-from tondo.features.storage import copy_all
+from tondo.features.system.clock import Clock, SystemClock
+from tondo.features.system.lake_files import file_system, is_local
+from tondo.features.system.storage import copy_all
 
 PATIENCE_SECONDS = 60.0
 """How long an append retries while other processes commit to the same table."""

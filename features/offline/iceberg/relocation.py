@@ -28,9 +28,9 @@ from tondo.features.offline.iceberg.avro_paths import (
 from tondo.features.offline.iceberg.copies import FOLDER
 from tondo.features.offline.iceberg.files import LakeIO, files_below, remove
 from tondo.features.offline.iceberg.locks import Locks
-from tondo.features.offline.lake_files import file_system, is_local, sync
 from tondo.features.offline.lake_place import LakePlace, former_of, former_place
-from tondo.features.storage import new_file, replace_object
+from tondo.features.system.lake_files import file_system, is_local, sync
+from tondo.features.system.storage import new_file, replace_object
 
 First = Callable[[str], None]
 

@@ -18,8 +18,8 @@ from tondo.features.offline.iceberg.heads import Heads
 from tondo.features.offline.iceberg.locks import Locks
 from tondo.features.offline.iceberg.metadata import PAST, history_of, past_of, summary_of, written
 from tondo.features.offline.lake import OnStep, digests_of
-from tondo.features.offline.lake_files import sync
 from tondo.features.offline.upkeep import Freed, Verdict
+from tondo.features.system.lake_files import sync
 
 _TRIES = 20
 

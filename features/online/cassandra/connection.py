@@ -22,8 +22,8 @@ from cassandra.protocol import ErrorMessage
 from cassandra.query import tuple_factory
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.files import read_password
 from tondo.features.online.cassandra import schema
+from tondo.features.system.files import read_password
 
 EVERYWHERE = "every data centre"
 """The place of writes that a quorum of each data centre must acknowledge."""

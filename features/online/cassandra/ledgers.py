@@ -7,11 +7,11 @@ import threading
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from tondo.features.clock import Clock
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra.connection import EVERYWHERE, Database, Row, Statement
 from tondo.features.online.cassandra.ledger import Ledger, opened, packed
 from tondo.features.online.cassandra.turns import Turns
+from tondo.features.system.clock import Clock
 
 _TRIES = 60
 _FIRST_PAUSE_S, _LONGEST_PAUSE_S = 0.005, 0.25

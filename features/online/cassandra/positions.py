@@ -10,11 +10,11 @@ from __future__ import annotations
 import threading
 from collections.abc import Sequence
 
-from tondo.features.clock import Clock
 from tondo.features.online.cassandra.cells import Kept, opened_position, packed_position
 from tondo.features.online.cassandra.connection import Database, Statement
 from tondo.features.online.cassandra.turns import Turns
 from tondo.features.online.store import Head
+from tondo.features.system.clock import Clock
 
 _READ = Statement("SELECT position FROM {keyspace}.positions WHERE part = ?")
 _WRITE = Statement(

@@ -13,7 +13,6 @@ import contextlib
 import dataclasses
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from tondo.features.clock import Clock
 from tondo.features.errors import Unavailable
 from tondo.features.online import catalog
 from tondo.features.online.cassandra.cells import (
@@ -30,6 +29,7 @@ from tondo.features.online.cassandra.positions import Positions
 from tondo.features.online.catalog import Entry
 from tondo.features.online.sealing import opened_cell
 from tondo.features.online.store import Cell, EntityKey, Found, Head, OnlineStore, Version
+from tondo.features.system.clock import Clock
 
 GRACE_S = 600.0
 """How long dropped versions can still be read, in seconds."""

@@ -16,7 +16,7 @@ from tondo.features.errors import FeatureError, Unavailable
 from tondo.features.online.lmdb.files import open_environment
 from tondo.features.online.lmdb.store import LmdbStore
 from tondo.features.online.store import EntityKey, Found, OnlineReads, Version
-from tondo.features.storage import Storage, folder_on_disk
+from tondo.features.system.storage import Storage, folder_on_disk
 
 _CATALOG = "versions.lmdb"
 _log = logging.getLogger("tondo.features")

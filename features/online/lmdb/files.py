@@ -17,10 +17,10 @@ from typing import Any
 import lmdb
 
 from tondo.features.errors import FeatureError, Unavailable
-from tondo.features.files import sync_folder
 from tondo.features.online.lmdb.cells import stored_key
 from tondo.features.online.sealing import damaged, sealed_cell
 from tondo.features.online.store import Cell, in_portions
+from tondo.features.system.files import sync_folder
 
 _TAIL_BYTES = 1 << 30  # doubled as often as necessary while a tail is built
 _PORTION_BYTES = 16 << 20

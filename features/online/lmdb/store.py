@@ -25,7 +25,6 @@ from typing import Any
 import lmdb
 
 from tondo.features.errors import DamagedData
-from tondo.features.files import sync_folder
 from tondo.features.online import catalog
 from tondo.features.online.catalog import Entries, Entry, TailFile
 from tondo.features.online.lmdb import files
@@ -47,6 +46,7 @@ from tondo.features.online.store import (
     Version,
     file_label,
 )
+from tondo.features.system.files import sync_folder
 
 HEAD_BYTES = 16 << 30
 """The maximum size of one partition's head. The file only takes the space that it needs."""

@@ -13,7 +13,7 @@ from redis.cluster import RedisCluster
 from tondo.features.online.redis.connection import answers
 from tondo.features.online.redis.erasure import keys_below
 from tondo.features.online.tiers.cached import CacheTier, Item
-from tondo.features.redis_server import is_in_cluster
+from tondo.features.system.redis_server import is_in_cluster
 
 _MILLISECOND = 1_000
 _AT_ONCE = 1_000

@@ -13,8 +13,8 @@ from redis.cluster import RedisCluster
 from redis.retry import Retry
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.files import read_password
-from tondo.features.redis_server import tls_hint
+from tondo.features.system.files import read_password
+from tondo.features.system.redis_server import tls_hint
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,7 +16,7 @@ import redis
 from tondo.features.online.catalog import Entries, Entry, TailFile, encode, files
 from tondo.features.online.redis.scripts import CELL, DISCARD, ERASE
 from tondo.features.online.redis.versions import HEAD, TAIL, Known, Versions
-from tondo.features.redis_server import rewrite_files
+from tondo.features.system.redis_server import rewrite_files
 
 
 class Erasure:

@@ -1,8 +1,8 @@
 """Caches between replicas and a server, each with the interface of the store behind it."""
 
-from tondo.features.breaker import Breaker
 from tondo.features.online.tiers.breaker import GuardedReads, TimelyReads
 from tondo.features.online.tiers.cached import CachedReads, CacheTier, MemoryTier, shared_life
+from tondo.features.system.breaker import Breaker
 
 __all__ = [
     "Breaker",

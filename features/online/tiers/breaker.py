@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from tondo.features.breaker import Breaker
-from tondo.features.deadline import ENDLESS, current_deadline
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
 from tondo.features.online.store import EntityKey, Found, OnlineReads, Version
+from tondo.features.system.breaker import Breaker
+from tondo.features.system.deadline import ENDLESS, current_deadline
 
 Answer = TypeVar("Answer")
 _THREADS = 16

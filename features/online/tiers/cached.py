@@ -14,9 +14,6 @@ from hashlib import blake2b
 from itertools import chain
 from typing import Generic, Protocol, TypeVar
 
-from tondo.features.breaker import Breaker
-from tondo.features.clock import Clock
-from tondo.features.deadline import ENDLESS, current_deadline
 from tondo.features.durations import SECOND
 from tondo.features.errors import DamagedData, Unavailable
 from tondo.features.online import catalog
@@ -29,6 +26,9 @@ from tondo.features.online.sealing import (
     unpack_head,
 )
 from tondo.features.online.store import EntityKey, Found, Head, OnlineReads, Origin, Version
+from tondo.features.system.breaker import Breaker
+from tondo.features.system.clock import Clock
+from tondo.features.system.deadline import ENDLESS, current_deadline
 
 Item = tuple[bytes, bytes, int]
 """A name, its value, and how long to keep it (µs)."""

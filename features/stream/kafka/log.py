@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
-from tondo.features.clock import Clock
 from tondo.features.errors import BadInput
 from tondo.features.stream.kafka.connection import Access, Connection
 from tondo.features.stream.kafka.erasure import Erasure
@@ -15,6 +14,7 @@ from tondo.features.stream.kafka.topic import open_topic, remove_topic
 from tondo.features.stream.kafka.writer import PartitionWriter
 from tondo.features.stream.log import Event, EventLog, check_count, check_partition
 from tondo.features.stream.rows import Packed, pack_rows
+from tondo.features.system.clock import Clock
 
 ROW_BYTES = 16 << 20
 """The maximum size of one row."""

@@ -12,12 +12,12 @@ from contextlib import suppress
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
-from tondo.features.clock import Clock
 from tondo.features.errors import Conflict, Unavailable
 from tondo.features.stream.frames import framed, new_append
 from tondo.features.stream.kafka.connection import Connection, Deadline, answering, unavailable
 from tondo.features.stream.kafka.partition import End, Partition
 from tondo.features.stream.rows import Packed
+from tondo.features.system.clock import Clock
 
 _FENCED = (
     KafkaError._FENCED,

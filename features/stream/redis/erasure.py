@@ -12,9 +12,9 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from tondo.features.errors import Conflict
-from tondo.features.redis_server import rewrite_files
 from tondo.features.stream.frames import Frame, erased, framed_again, new_append, read_frame
 from tondo.features.stream.redis.servers import Servers
+from tondo.features.system.redis_server import rewrite_files
 
 _CHUNK = 1_000
 _SWAP = """

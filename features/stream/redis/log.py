@@ -18,9 +18,7 @@ from typing import Any, NamedTuple
 
 from redis import exceptions
 
-from tondo.features.clock import Clock
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
-from tondo.features.redis_server import tls_hint
 from tondo.features.stream.frames import event_of, framed, new_append, read_frame
 from tondo.features.stream.log import (
     NEVER,
@@ -35,6 +33,8 @@ from tondo.features.stream.log import (
 from tondo.features.stream.redis.erasure import StreamErasure
 from tondo.features.stream.redis.servers import Servers, check_durable
 from tondo.features.stream.rows import Packed, pack_rows
+from tondo.features.system.clock import Clock
+from tondo.features.system.redis_server import tls_hint
 
 APPEND_BYTES = 256 << 20
 """The maximum size of the rows of one append."""

@@ -22,7 +22,7 @@ from redis.cluster import RedisCluster
 from redis.retry import Retry
 
 from tondo.features.errors import Conflict
-from tondo.features.redis_server import is_absent, is_in_cluster
+from tondo.features.system.redis_server import is_absent, is_in_cluster
 
 T = TypeVar("T")
 

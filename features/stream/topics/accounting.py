@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from tondo.features.sources import APPENDED
+from tondo.features.definitions.sources import APPENDED
 from tondo.features.stream.log import Event
 from tondo.features.stream.message_letters import MESSAGE
 from tondo.features.stream.screen import ACCEPTED, LATE, OUTCOME, PROBLEM

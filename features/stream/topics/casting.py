@@ -13,12 +13,12 @@ from typing import Any, TypeVar
 
 import pyarrow as pa
 
-from tondo.features.dtypes import DType, as_list
 from tondo.features.errors import BadInput
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import Column
 from tondo.features.reading.numbers import HINTS
 from tondo.features.stream.topics.logical import Refused
+from tondo.features.values.dtypes import DType, as_list
 
 Key = TypeVar("Key", bound=Hashable)
 _OPTION = re.compile(r"--(times|dates|decimal)(?: ([A-Z][\w/]+|\w+-first|serial|[mun]?s\b|[.,]))?")

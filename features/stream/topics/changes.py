@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
+from tondo.features.definitions.sources import Source
 from tondo.features.reading.json_rows import value_of
 from tondo.features.reading.json_text import parse_json
-from tondo.features.sources import Source
 from tondo.features.stream.topics.logical import Composite, Micros, Millis, Nanos, Refused
 from tondo.features.stream.topics.mongodb_updates import updated
 

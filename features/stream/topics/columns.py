@@ -16,7 +16,6 @@ from types import NoneType
 from typing import Any
 from uuid import UUID
 
-from tondo.features.dtypes import DType, element_of
 from tondo.features.reading.column import Column
 from tondo.features.reading.format import Format
 from tondo.features.reading.json_rows import values_of
@@ -25,6 +24,7 @@ from tondo.features.stream.topics.casting import by_group, cast_values
 from tondo.features.stream.topics.changes import FULL_IDENTITY, Row
 from tondo.features.stream.topics.logical import Encoding, Refused, scaled_decimal
 from tondo.features.stream.topics.time_columns import TimeColumn
+from tondo.features.values.dtypes import DType, element_of
 
 _PLACEHOLDER = "__debezium_unavailable_value"
 _PLACEHOLDER_BYTES = _PLACEHOLDER.encode()

@@ -8,8 +8,8 @@ from itertools import repeat
 from types import NoneType
 from typing import NamedTuple
 
+from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.sources import APPENDED, Source
 from tondo.features.stream.screen import PROBLEM, shortened
 from tondo.features.stream.topics.casting import by_group
 from tondo.features.stream.topics.changes import SNAPSHOT, Changes, Row, connector_of

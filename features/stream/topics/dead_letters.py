@@ -8,9 +8,9 @@ from typing import Any
 import orjson
 import pyarrow as pa
 
+from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import dead_letter_name
 from tondo.features.offline.lake import Condition, Lake
-from tondo.features.sources import Source
 from tondo.features.stream import message_letters as columns
 from tondo.features.stream.message_letters import pack, unpack
 from tondo.features.stream.topics.conversion import Message

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from uuid import UUID
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.extras import how_to_install
 from tondo.features.stream.topics.connect import json_schema_parser, parse_message
 from tondo.features.stream.topics.logical import Decoded, Parse
 from tondo.features.stream.topics.registry import Registry, Schema
+from tondo.features.system.extras import how_to_install
 
 __all__ = ["Decode", "Headers", "Registry", "decoder"]
 

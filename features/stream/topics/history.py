@@ -11,17 +11,17 @@ from typing import Any
 
 import orjson
 
-from tondo.features.clock import Clock
+from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.durations import DAY
 from tondo.features.errors import Unavailable
 from tondo.features.offline.ingest import store_dead_letters
 from tondo.features.offline.lake import MARK, OFFSET, PARTITION, Lake, source_table
-from tondo.features.sources import APPENDED, Source
 from tondo.features.stream.log import Event
 from tondo.features.stream.message_letters import letter_table
 from tondo.features.stream.screen import Screen
 from tondo.features.stream.topics.dead_letters import DeadLetters
 from tondo.features.stream.topics.progress import Progress
+from tondo.features.system.clock import Clock
 
 _PAUSE_S = 0.2
 _ANY_MARK = re.compile(rf"{re.escape(MARK)}(.+)\.\d+\.topic")

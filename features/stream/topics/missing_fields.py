@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
 from tondo.features.stream.topics.progress import Progress
 
 _LONGEST_RUN = 100

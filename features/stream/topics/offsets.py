@@ -6,8 +6,8 @@ import re
 from collections.abc import Mapping
 from zlib import crc32
 
+from tondo.features.definitions.sources import Source
 from tondo.features.errors import BadInput
-from tondo.features.sources import Source
 from tondo.features.stream.topics.conversion import Message
 from tondo.features.stream.topics.progress import Cursor, Progress
 

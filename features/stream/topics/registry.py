@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from tondo.features.errors import BadInput, Unavailable
-from tondo.features.extras import how_to_install
+from tondo.features.system.extras import how_to_install
 
 _NOT_FOUND = (40401, 40402, 40403)
 """The registry's error codes for an unknown subject, version and schema."""

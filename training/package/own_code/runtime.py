@@ -23,10 +23,10 @@ import numpy as np
 import orjson
 import psutil
 
-from tondo.features.deadline import ENDLESS, Deadline, current_deadline
 from tondo.features.durations import DAY, MILLISECOND, SECOND
 from tondo.features.errors import DeadlinePassed
-from tondo.features.request_caller import CALLER
+from tondo.features.system.deadline import ENDLESS, Deadline, current_deadline
+from tondo.features.system.request_caller import CALLER
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code.main import ABOUT

@@ -13,10 +13,10 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from tondo.features.dtypes import DType
+from tondo.features.definitions.plan import ServicePlan
 from tondo.features.language.expressions import Col, Expr
 from tondo.features.language.types import infer
-from tondo.features.plan import ServicePlan
+from tondo.features.values.dtypes import DType
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.columns import (
     LISTS,

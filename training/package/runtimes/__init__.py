@@ -10,7 +10,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from tondo.features.errors import DamagedData, Unfinished, is_transient
-from tondo.features.extras import install_hint
+from tondo.features.system.extras import install_hint
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.child import BUSY_HINT
 from tondo.training.package.reasons import reason

@@ -13,7 +13,7 @@ from typing import Any
 import torch
 
 from tondo.features.errors import DamagedData
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.training.package.runtimes.int8 import with_int8
 from tondo.training.package.runtimes.mlp import Mlp, Tower, Towers
 from tondo.training.package.runtimes.transformer import TextNetwork

@@ -6,7 +6,7 @@ from functools import cache
 from importlib import import_module
 from typing import Any
 
-from tondo.features.extras import is_missing
+from tondo.features.system.extras import is_missing
 
 _BOOSTERS = (
     ("xgboost", "XGBClassifier", "XGBRegressor"),

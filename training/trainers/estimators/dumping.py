@@ -11,7 +11,7 @@ from pickle import PicklingError
 from types import ModuleType
 from typing import Any
 
-from tondo.features.project_folders import import_folders
+from tondo.features.system.project_folders import import_folders
 from tondo.training.package.mlflow import CODE
 from tondo.training.trainers.estimators.opaque import foreign_code
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from tondo.features.dtypes import DType
+from tondo.features.values.dtypes import DType
 from tondo.training.package.columns import NUMERIC, TEXT
 
 UNSEEN = "a text that the model has not seen"

@@ -17,9 +17,9 @@ import numpy as np
 import pandas as pd
 import pyarrow as pa
 
-from tondo.features.dtypes import DType
 from tondo.features.errors import BadInput
 from tondo.features.language.expressions import Col, Expr, when
+from tondo.features.values.dtypes import DType
 from tondo.training.package.arrays import Floats
 from tondo.training.package.columns import NUMERIC, TEXT, MatrixColumn, computed
 from tondo.training.package.file_columns import listed

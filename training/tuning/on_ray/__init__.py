@@ -12,7 +12,7 @@ from typing import Any
 
 from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, TrialScheduler
 
-from tondo.features.clock import Clock
+from tondo.features.system.clock import Clock
 from tondo.training.errors import TrainingError
 from tondo.training.metrics import RISING
 from tondo.training.progress import Report

@@ -11,7 +11,7 @@ import numpy as np
 from ray.tune import Stopper
 from ray.tune.search import Searcher
 
-from tondo.features.compute_time import ComputeTime, count
+from tondo.features.system.compute_time import ComputeTime, count
 from tondo.training.metrics import RISING
 from tondo.training.progress import Progress, Report
 from tondo.training.trainers.port import TrainingJob

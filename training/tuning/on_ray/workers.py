@@ -14,7 +14,7 @@ from typing import Any
 from ray import tune
 from ray.tune.schedulers import TrialScheduler
 
-from tondo.features.compute_time import Meter
+from tondo.features.system.compute_time import Meter
 from tondo.training.on_ray.carried import Carried, carried, with_files
 from tondo.training.tuning.fitting import Task, run_trial
 from tondo.training.tuning.on_ray.trials import JournaledSearch

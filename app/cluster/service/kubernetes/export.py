@@ -17,7 +17,7 @@ from tondo.app.cluster.service.kubernetes.pod_settings import HOME, SECRETS, WEB
 from tondo.app.installation.libraries import required_extras
 from tondo.app.installation.node_environment import LOCAL, node_environment
 from tondo.app.installation.settings import CONFIG_VARIABLE, CONFIGS, Settings
-from tondo.features.extras import EXTRAS, is_missing
+from tondo.features.system.extras import EXTRAS, is_missing
 
 _TEMPLATES = CONFIGS / "kubernetes"
 _MANIFESTS, _RECIPE, _VERSIONS = "tondo.yaml", "Dockerfile", "constraints.txt"

@@ -32,8 +32,8 @@ from tondo.app.experiments.policy.arms import (
     share_of,
 )
 from tondo.app.times import written
-from tondo.features.clock import Clock
 from tondo.features.durations import MINUTE
+from tondo.features.system.clock import Clock
 from tondo.serving.arms.evidence import Tally, merged
 from tondo.training.gallery import Gallery
 

@@ -64,11 +64,11 @@ from tondo.app.slo.service.front_doors import FrontDoors, counts_at_front_door, 
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.streams.service.event_intake import EventWriter
 from tondo.app.streams.service.workers import StreamWorkers, hand_over, working_nodes
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import HOUR, MINUTE, SECOND
 from tondo.features.errors import DamagedData
 from tondo.features.online.materialize import view_id
 from tondo.features.online.store import OnlineReads
-from tondo.features.sources import Source
 from tondo.serving import on_ray as predictors
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own, Whose
 from tondo.serving.front_door.on_ray import publish_deployed

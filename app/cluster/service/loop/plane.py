@@ -49,11 +49,10 @@ from tondo.app.errors import Conflict, NotFound, TondoError, Unavailable
 from tondo.app.installation.actor_names import EVENTS, PREDICTIONS, cache_actors, stream_actors
 from tondo.app.installation.table_size import TableSize
 from tondo.app.slo.policy.service_levels import FROZEN_TIERS
-from tondo.features.clock import Clock
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.serial import canonical, to_data
 from tondo.features.durations import MILLISECOND
-from tondo.features.library import Library
-from tondo.features.plan import resolve
-from tondo.features.serial import canonical, to_data
+from tondo.features.system.clock import Clock
 from tondo.serving.capacity.dedicated_replicas import Needs
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import (

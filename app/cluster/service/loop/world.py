@@ -9,7 +9,7 @@ from typing import Protocol
 from tondo.app.catalog.deployment_status import Candidate, Replica, Slot, Verdict
 from tondo.app.deployments.policy.dedicated_replicas import Stage, Work
 from tondo.app.errors import Unavailable
-from tondo.features.sources import Source
+from tondo.features.definitions.sources import Source
 from tondo.serving.arms.evidence import Tally
 from tondo.serving.capacity.dedicated_replicas import NOTHING, Needs, Own
 from tondo.serving.models.desired import DesiredState

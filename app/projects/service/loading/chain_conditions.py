@@ -8,7 +8,7 @@ from typing import Any
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import DefinitionError
 from tondo.app.projects.service.loading.source_lines import places_of
-from tondo.features.naming import did_you_mean
+from tondo.features.values.naming import did_you_mean
 from tondo.serving.models.chain import FLAGS, is_range
 
 

@@ -11,10 +11,10 @@ from typing import Any
 
 from tondo.app.catalog.resources import DEFINITIONS, Resource
 from tondo.app.projects.service.loading.unapplied import FAMILY, MOVE_MODEL, Unapplied
-from tondo.features.creations import Creation
-from tondo.features.fingerprint import silent
-from tondo.features.project_folders import DEFINITIONS_FILE, is_project
-from tondo.features.serial import to_data
+from tondo.features.definitions.creations import Creation
+from tondo.features.definitions.fingerprint import silent
+from tondo.features.definitions.serial import to_data
+from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
 
 _KEEP = "Assign it to a variable of its own, or append it to a flat list"
 _DEFINITIONS = tuple(DEFINITIONS.values())

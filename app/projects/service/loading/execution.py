@@ -18,14 +18,14 @@ from types import ModuleType
 from typing import Any
 
 from tondo.app.errors import DefinitionError, NotFound, TondoError
-from tondo.features.creations import Creation, recording
-from tondo.features.extras import install_hint
-from tondo.features.frozen import FrozenMap
-from tondo.features.naming import did_you_mean
-from tondo.features.project_folders import (
+from tondo.features.definitions.creations import Creation, recording
+from tondo.features.system.extras import install_hint
+from tondo.features.system.project_folders import (
     DEFINITIONS_FILE,
     import_folders,
 )
+from tondo.features.values.frozen import FrozenMap
+from tondo.features.values.naming import did_you_mean
 
 _CALL = re.compile(r"([\w.]+)\(\) (?:got|missing|takes) ")
 

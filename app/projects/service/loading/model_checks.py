@@ -13,10 +13,10 @@ from tondo.app.control.warnings.units import UnitCheck
 from tondo.app.errors import BadInput, DefinitionError
 from tondo.app.projects.service.loading.source_lines import location_prefix
 from tondo.app.projects.service.training_settings import read_settings
-from tondo.features.checks import how_to_write, is_round_in_another_unit
-from tondo.features.definitions import Source
+from tondo.features.definitions.sources import Source
 from tondo.features.durations import SECOND, duration, is_duration
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES
+from tondo.features.values.checks import how_to_write, is_round_in_another_unit
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel

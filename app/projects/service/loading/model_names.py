@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 from tondo.app.catalog.definitions import library_of
 from tondo.app.catalog.resources import Resource
 from tondo.app.errors import TondoError
-from tondo.features.facts import ARRIVED
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
-from tondo.features.plan import ServicePlan, resolve
-from tondo.features.sources import Source
+from tondo.features.definitions.facts import ARRIVED
+from tondo.features.definitions.library import Library, resolve
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.sources import Source
+from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel, Spine

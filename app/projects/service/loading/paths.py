@@ -30,16 +30,17 @@ from tondo.app.projects.service.loading.unapplied import (
     MOVE_MODEL,
     Unapplied,
 )
-from tondo.features.creations import Creation
-from tondo.features.definitions import Entity, FeatureService, FeatureView, RequestView, Source
-from tondo.features.library import Library
-from tondo.features.naming import did_you_mean
-from tondo.features.project_folders import (
+from tondo.features.definitions.creations import Creation
+from tondo.features.definitions.library import Library
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import FeatureService, FeatureView, RequestView
+from tondo.features.system.project_folders import (
     DEFINITIONS_FILE,
     PROJECT_FILE,
     PROJECT_FILES,
     import_folders,
 )
+from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
     from tondo.training.canvas import CanvasModel

@@ -10,7 +10,7 @@ from pathlib import Path
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.yaml_places import read_documents
 from tondo.app.errors import BadInput, DefinitionError, TondoError
-from tondo.features.definitions import Definition
+from tondo.features.definitions.views import Definition
 
 YAML = (".yaml", ".yml")
 

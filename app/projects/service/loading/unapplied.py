@@ -22,8 +22,8 @@ from tondo.app.errors import BadInput
 from tondo.app.projects.service.loading.repeated_keys import repeated_key_warnings
 from tondo.app.projects.service.loading.source_lines import YAML
 from tondo.app.projects.service.loading.unused_statements import unused_statement_warnings
-from tondo.features.naming import short_name
-from tondo.features.project_folders import DEFINITIONS_FILE, is_project
+from tondo.features.system.project_folders import DEFINITIONS_FILE, is_project
+from tondo.features.values.naming import short_name
 
 FAMILY = "ModelFamily"
 MOVE_MODEL = "Give each model its own file models/NAME/model.py, and call it MODEL there."

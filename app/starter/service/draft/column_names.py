@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tondo.app.errors import BadInput
-from tondo.features.naming import did_you_mean
 from tondo.features.reading.names import plain
+from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
     from tondo.app.starter.service.draft.tables import Column, Table

@@ -24,8 +24,8 @@ from tondo.app.starter.service.draft.time_parts import (
     unit_and_topic,
     with_time,
 )
-from tondo.features.clock import SystemClock
 from tondo.features.durations import DAY
+from tondo.features.system.clock import SystemClock
 
 _ATTRIBUTE = re.compile(
     r"buil[td]|blt|birth|born|dob|model|found|establish|construct|manufact|remod|renov|vintage"

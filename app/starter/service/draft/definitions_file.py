@@ -18,7 +18,7 @@ from tondo.app.starter.service.draft.tables import Table
 from tondo.app.starter.service.draft.views import Facts, History
 from tondo.features.durations import DAY, HOUR, MILLISECOND, MINUTE, SECOND, duration
 from tondo.features.reading.preview import python_type
-from tondo.features.windows import default_hop
+from tondo.features.values.windows import default_hop
 
 _UNITS = (
     ("days", DAY),

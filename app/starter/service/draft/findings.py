@@ -11,9 +11,9 @@ import pyarrow.compute as pc
 
 from tondo.app.errors import BadInput
 from tondo.app.starter.service.draft.raw_columns import RawColumn
-from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn
 from tondo.features.reading.numbers import MISSING, PLACEHOLDERS
+from tondo.features.values.dtypes import DType
 
 MOSTLY = 0.8
 """The share of values that must look like numbers or dates for the others to be suspicious."""

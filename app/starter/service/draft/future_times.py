@@ -8,9 +8,9 @@ import numpy as np
 
 from tondo.app.starter.service.draft.measures import Ints, Mask
 from tondo.app.starter.service.draft.tables import Table
-from tondo.features.clock import SystemClock
 from tondo.features.durations import DAY
 from tondo.features.offline.ingest import FUTURE_TOLERANCE
+from tondo.features.system.clock import SystemClock
 from tondo.training.package.arrays import Floats
 
 

@@ -67,8 +67,8 @@ from tondo.app.starter.service.draft.time_option import TimeChoice
 from tondo.app.starter.service.draft.time_parts import is_calendar_part
 from tondo.app.starter.service.draft.version_conflicts import expiry_note, version_conflict_notes
 from tondo.app.starter.service.draft.views import Facts, History, fitting_windows, usual_window
-from tondo.features.clock import SystemClock
 from tondo.features.durations import DAY
+from tondo.features.system.clock import SystemClock
 from tondo.training.leaks import TOO_GOOD
 
 _FEW, _NEARLY_ALL = 0.02, 0.98

@@ -42,13 +42,13 @@ from tondo.app.starter.service.draft.time_readings import clock_notes, reading_n
 from tondo.app.starter.service.draft.unread_input import unread_part_notes
 from tondo.app.starter.service.draft.unread_times import UnreadTime
 from tondo.app.starter.service.draft.utc_columns import other_zone_notes, with_utc_columns
-from tondo.features.dtypes import DType
 from tondo.features.reading.column import BadColumn, Remarks, Unclear
 from tondo.features.reading.file_ranges import range_remarks
 from tondo.features.reading.files import DataFile, is_partition
 from tondo.features.reading.format import Format
 from tondo.features.reading.names import header_remarks
 from tondo.features.reading.table import TypedRows
+from tondo.features.values.dtypes import DType
 
 SERIES = "series"
 """The key column of a table that has only one series."""

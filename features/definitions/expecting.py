@@ -10,14 +10,14 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from tondo.features.checks import check_kind, checked_duration, set_fields, strings
-from tondo.features.dtypes import DType
 from tondo.features.errors import DefinitionError
-from tondo.features.frozen import ByValue, FrozenMap
 from tondo.features.language.derivation import located
 from tondo.features.language.expressions import Expr, uses_query_time
 from tondo.features.language.types import infer
 from tondo.features.language.units import Units
+from tondo.features.values.checks import check_kind, checked_duration, set_fields, strings
+from tondo.features.values.dtypes import DType
+from tondo.features.values.frozen import ByValue, FrozenMap
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -8,15 +8,15 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import Any, Never
 
-from tondo.features.checks import BareNumber, checked_duration, is_round_in_another_unit
-from tondo.features.dtypes import DType, is_list
 from tondo.features.durations import plain
 from tondo.features.errors import DefinitionError
-from tondo.features.frozen import ByValue
 from tondo.features.language.attributes import SuggestsMethods, method_names
 from tondo.features.language.expressions import Expr, refused, uses_query_time, wrap
 from tondo.features.language.types import can_fail, infer, typed
-from tondo.features.naming import did_you_mean
+from tondo.features.values.checks import BareNumber, checked_duration, is_round_in_another_unit
+from tondo.features.values.dtypes import DType, is_list
+from tondo.features.values.frozen import ByValue
+from tondo.features.values.naming import did_you_mean
 
 COUNTS = frozenset({"count", "distinct", "approx_distinct"})
 NUMERIC = frozenset({"sum", "mean", "variance", "stddev", "approx_quantiles"})

@@ -16,7 +16,7 @@ from pathlib import Path
 from traceback import walk_stack
 from typing import Any, Protocol
 
-_HAPROXY_RULES = Path(__file__).parents[1] / "configs" / "haproxy.cfg"
+_HAPROXY_RULES = Path(__file__).parents[2] / "configs" / "haproxy.cfg"
 _LOOPBACK = {"*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}
 """Where to reach a server that listens on all interfaces."""
 
@@ -60,7 +60,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
     from ray.serve._private import haproxy
     from ray.util.metrics import Counter
 
-    from tondo.features.child_process import end_with_parent
+    from tondo.features.system.child_process import end_with_parent
 
     class FrontDoor(haproxy.HAProxyApi):  # type: ignore[misc]
         """The HAProxy of a node, which is a new process after each change of a replica."""

@@ -1,4 +1,4 @@
-"""Definitions that users write: entities, sources, views and services, as frozen data.
+"""Feature views, request views and feature services, as frozen data.
 
 Creating one runs nothing. An invalid one raises DefinitionError with its location and a hint.
 """
@@ -9,14 +9,23 @@ from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Any
 
-from tondo.features.aggregations import (
+from tondo.features.definitions.computed import Computed
+from tondo.features.definitions.creations import record
+from tondo.features.definitions.facts import check_lasting
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.durations import as_duration, duration, plain
+from tondo.features.errors import DefinitionError
+from tondo.features.language.aggregations import (
     Aggregation,
     check_infallible,
     check_parts,
     check_reversible,
     output_dtype,
 )
-from tondo.features.checks import (
+from tondo.features.language.derivation import check_size, evaluation_order, infer_in_order, located
+from tondo.features.language.expressions import Expr, refuse_incomplete
+from tondo.features.language.units import Quantity, Units, says_microseconds
+from tondo.features.values.checks import (
     check_choice,
     check_kind,
     check_texts,
@@ -24,30 +33,10 @@ from tondo.features.checks import (
     set_fields,
     strings,
 )
-from tondo.features.creations import record
-from tondo.features.dtypes import DType, dtype_of
-from tondo.features.durations import as_duration, duration, plain
-from tondo.features.errors import DefinitionError
-from tondo.features.facts import check_lasting
-from tondo.features.frozen import ByValue, Computed, FrozenMap
-from tondo.features.language.derivation import check_size, evaluation_order, infer_in_order, located
-from tondo.features.language.expressions import Expr, refuse_incomplete
-from tondo.features.language.units import Quantity, Units, says_microseconds
-from tondo.features.naming import checked_column, checked_name, did_you_mean
-from tondo.features.sources import Entity, Source
-from tondo.features.windows import default_hop, hop_of
-
-__all__ = [
-    "Definition",
-    "Entity",
-    "Feature",
-    "FeatureService",
-    "FeatureView",
-    "RequestView",
-    "ServiceMember",
-    "Source",
-    "ViewRole",
-]
+from tondo.features.values.dtypes import DType, dtype_of
+from tondo.features.values.frozen import ByValue, FrozenMap
+from tondo.features.values.naming import checked_column, checked_name, did_you_mean
+from tondo.features.values.windows import default_hop, hop_of
 
 Feature = Aggregation | Expr
 
@@ -208,7 +197,7 @@ class FeatureView(Computed):
 
         ``at`` is a datetime with a time zone, or µs. ``key`` is optional if all rows share one.
         """
-        from tondo.features.view_test import test_view
+        from tondo.features.batch.view_test import test_view
 
         return test_view(self, rows, at, key)
 
@@ -331,7 +320,7 @@ class RequestView(Computed):
         ``row`` holds the request's fields, and features of other views as ``view:feature``. A
         value in the state ``error`` is null. ``at`` is a datetime with a time zone, or µs.
         """
-        from tondo.features.view_test import test_request
+        from tondo.features.batch.view_test import test_request
 
         return test_request(self, row, at)
 

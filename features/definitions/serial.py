@@ -13,23 +13,17 @@ from typing import Any
 
 import orjson
 
-from tondo.features.aggregations import Aggregation
-from tondo.features.checks import BareNumber
-from tondo.features.definitions import (
-    Entity,
-    FeatureService,
-    FeatureView,
-    RequestView,
-    Source,
-    ViewRole,
-)
+from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import FeatureService, FeatureView, RequestView, ViewRole
 from tondo.features.durations import Duration
 from tondo.features.errors import DamagedData
-from tondo.features.expecting import Expect
-from tondo.features.frozen import FrozenMap
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Call, Col, DurationLit, Lit, QueryTime, Ref
 from tondo.features.outside.places import PLACES
-from tondo.features.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
+from tondo.features.values.checks import BareNumber
+from tondo.features.values.frozen import FrozenMap
 
 _OPTIONAL = frozenset(
     {"times", "dates", "decimal", "encoding", "at", "topic", "expect", "joins", "unread"}

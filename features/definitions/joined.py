@@ -6,15 +6,15 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from tondo.features.checks import check_kind
-from tondo.features.definitions import FeatureView, ViewRole
-from tondo.features.dtypes import DType
+from tondo.features.definitions.plan import OutputFeature, ServicePlan, ViewPlan
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView, ViewRole
 from tondo.features.errors import DefinitionError
 from tondo.features.language.derivation import needed_for
-from tondo.features.naming import did_you_mean, short_name
-from tondo.features.plan import OutputFeature, ServicePlan, ViewPlan
-from tondo.features.sources import Source
-from tondo.features.windows import hop_of
+from tondo.features.values.checks import check_kind
+from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import did_you_mean, short_name
+from tondo.features.values.windows import hop_of
 
 
 def checked_joins(source: str, joins: Any, keep: int | None) -> tuple[ViewRole, ...]:

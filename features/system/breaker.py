@@ -6,9 +6,9 @@ import threading
 from collections.abc import Callable
 from typing import TypeVar
 
-from tondo.features.clock import Clock
 from tondo.features.durations import FOREVER, SECOND
 from tondo.features.errors import DeadlinePassed, TondoError, Unavailable
+from tondo.features.system.clock import Clock
 
 Answer = TypeVar("Answer")
 Work = Callable[[], None]

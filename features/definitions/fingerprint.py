@@ -6,10 +6,11 @@ import hashlib
 from collections.abc import Mapping
 from typing import Any
 
-from tondo.features.definitions import FeatureView, RequestView, Source
-from tondo.features.joined import joined_column, with_features
-from tondo.features.plan import ServicePlan
-from tondo.features.serial import canonical, to_data
+from tondo.features.definitions.joined import joined_column, with_features
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.serial import canonical, to_data
+from tondo.features.definitions.sources import Source
+from tondo.features.definitions.views import FeatureView, RequestView
 
 ABOUT = frozenset({"description", "owner", "tags", "deprecated"})
 """Fields that describe a definition without changing its values."""

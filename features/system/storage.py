@@ -21,7 +21,7 @@ from pyarrow import ArrowException, NativeFile
 from pyarrow.fs import FileInfo, FileSelector, FileSystem, FileType, LocalFileSystem
 
 from tondo.features.errors import Unavailable
-from tondo.features.offline.lake_files import file_system
+from tondo.features.system.lake_files import file_system
 
 _AT_ONCE = 8
 _PIECE = 8 << 20

@@ -7,7 +7,9 @@ from dataclasses import replace
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.definitions import (
+from tondo.features.definitions.fingerprint import is_meaning
+from tondo.features.definitions.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
+from tondo.features.definitions.views import (
     FeatureService,
     FeatureView,
     RequestView,
@@ -15,10 +17,7 @@ from tondo.features.definitions import (
     ViewRole,
     feature_quantities,
 )
-from tondo.features.dtypes import DType
 from tondo.features.errors import BadInput, DefinitionError, NotFound
-from tondo.features.fingerprint import is_meaning
-from tondo.features.frozen import FrozenMap
 from tondo.features.language.derivation import (
     infer_in_order,
     needed_for,
@@ -28,11 +27,12 @@ from tondo.features.language.derivation import (
 from tondo.features.language.expressions import Call, Expr
 from tondo.features.language.units import Quantity, Units
 from tondo.features.language.values import checked_value
-from tondo.features.naming import did_you_mean, short_name
-from tondo.features.plan import OutputFeature, RequestPlan, ServicePlan, ViewPlan
+from tondo.features.values.dtypes import DType
+from tondo.features.values.frozen import FrozenMap
+from tondo.features.values.naming import did_you_mean, short_name
 
 if TYPE_CHECKING:
-    from tondo.features.library import Library
+    from tondo.features.definitions.library import Library
 
 Member = ViewRole | RequestView
 Features = dict[str, dict[str, None]]

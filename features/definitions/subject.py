@@ -11,9 +11,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tondo.features.dtypes import DType, to_arrow
-from tondo.features.keys import key_bytes
-from tondo.features.sources import Entity
+from tondo.features.definitions.sources import Entity
+from tondo.features.values.dtypes import DType, to_arrow
+from tondo.features.values.keys import key_bytes
 
 
 @dataclass(frozen=True, slots=True)

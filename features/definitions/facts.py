@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 import pyarrow as pa
 
-from tondo.features.aggregations import Aggregation
 from tondo.features.errors import DefinitionError
+from tondo.features.language.aggregations import Aggregation
 
 HELD_SINCE, ARRIVED = "__held_since", "__arrived_at"
 """The columns that Tondo adds: from when a row counts, and when it came, which is just after."""

@@ -13,11 +13,11 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.features.batch.kernel import AS_OF, features_as_of
-from tondo.features.boundary import boundary
-from tondo.features.dtypes import DType, dtype_of, element_of, to_arrow
+from tondo.features.definitions.facts import ALWAYS, ARRIVED, HELD_SINCE
+from tondo.features.definitions.plan import ViewPlan
+from tondo.features.definitions.sources import APPENDED, Source
 from tondo.features.durations import SECOND, from_timedelta, plain
 from tondo.features.errors import BadInput, ValueStateError
-from tondo.features.facts import ALWAYS, ARRIVED, HELD_SINCE
 from tondo.features.frames.frame import is_table, read_row, read_rows
 from tondo.features.frames.values import is_nan, python_value
 from tondo.features.language.compile_row import compile_row
@@ -26,15 +26,15 @@ from tondo.features.language.types import NULL, infer
 from tondo.features.language.units import Units, quantity_of_test_value
 from tondo.features.language.units.quantities import PLAUSIBLE_TIMES
 from tondo.features.language.values import checked_value
-from tondo.features.naming import did_you_mean
-from tondo.features.plan import ViewPlan
 from tondo.features.reading.casts import cast_column
 from tondo.features.reading.column import BadColumn, Column
 from tondo.features.reading.format import Format
-from tondo.features.sources import APPENDED, Source
+from tondo.features.system.boundary import boundary
+from tondo.features.values.dtypes import DType, dtype_of, element_of, to_arrow
+from tondo.features.values.naming import did_you_mean
 
 if TYPE_CHECKING:
-    from tondo.features.definitions import FeatureView, RequestView
+    from tondo.features.definitions.views import FeatureView, RequestView
 
 _log = logging.getLogger("tondo")
 

@@ -7,22 +7,22 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import Any, TypeVar
 
-from tondo.features.definitions import (
+from tondo.features.definitions.fingerprint import is_meaning, silent
+from tondo.features.definitions.plan import ServicePlan
+from tondo.features.definitions.resolution import Members, resolve_service, service_of
+from tondo.features.definitions.serial import to_data
+from tondo.features.definitions.sources import Entity, Source
+from tondo.features.definitions.views import (
     Definition,
-    Entity,
     FeatureService,
     FeatureView,
     RequestView,
-    Source,
     ViewRole,
 )
-from tondo.features.dtypes import DType
 from tondo.features.errors import BadInput, DefinitionError, NotFound
-from tondo.features.fingerprint import is_meaning, silent
-from tondo.features.naming import did_you_mean
-from tondo.features.plan import resolve
-from tondo.features.resolution import Members
-from tondo.features.serial import to_data
+from tondo.features.values.checks import check_kind
+from tondo.features.values.dtypes import DType
+from tondo.features.values.naming import did_you_mean
 
 Within = Callable[[Definition], AbstractContextManager[Any]]
 Kind = TypeVar("Kind", Entity, Source, FeatureView, RequestView, FeatureService)
@@ -271,3 +271,13 @@ def _on_source(view: FeatureView, source: Definition | None) -> FeatureView | No
     except DefinitionError:
         return None
     return moved if moved.fingerprint == view.fingerprint else None
+
+
+def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:
+    """The plan for a service, the name of one, or references such as ``view:feature,view:*``.
+
+    Raises BadInput for an invalid reference, NotFound for an unknown name or fingerprint, and
+    DefinitionError for definitions that do not fit together.
+    """
+    check_kind("resolve()", "library", library, Library)
+    return resolve_service(library, service_of(library, refs))

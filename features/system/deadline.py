@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 
-from tondo.features.clock import Clock
 from tondo.features.durations import FOREVER
 from tondo.features.errors import DeadlinePassed
+from tondo.features.system.clock import Clock
 
 
 class Deadline:

@@ -8,7 +8,16 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
-from tondo.features.checks import (
+from tondo.features.definitions.creations import record
+from tondo.features.definitions.expecting import Expect
+from tondo.features.definitions.facts import ARRIVED, HELD_SINCE
+from tondo.features.durations import DAY, duration
+from tondo.features.errors import BadInput, DefinitionError
+from tondo.features.language.expressions import Expr
+from tondo.features.outside.places import Outside
+from tondo.features.reading.format import BY_COLUMN, SERIAL, Format
+from tondo.features.stream.topics.place import SCHEME, topic_place
+from tondo.features.values.checks import (
     check_kind,
     check_texts,
     checked_duration,
@@ -16,21 +25,12 @@ from tondo.features.checks import (
     set_fields,
     strings,
 )
-from tondo.features.creations import record
-from tondo.features.dtypes import DType, dtype_of, is_list
-from tondo.features.durations import DAY, duration
-from tondo.features.errors import BadInput, DefinitionError
-from tondo.features.expecting import Expect
-from tondo.features.facts import ARRIVED, HELD_SINCE
-from tondo.features.frozen import ByValue, FrozenMap
-from tondo.features.language.expressions import Expr
-from tondo.features.naming import checked_column, checked_name, checked_table, did_you_mean
-from tondo.features.outside.places import Outside
-from tondo.features.reading.format import BY_COLUMN, SERIAL, Format
-from tondo.features.stream.topics.place import SCHEME, topic_place
+from tondo.features.values.dtypes import DType, dtype_of, is_list
+from tondo.features.values.frozen import ByValue, FrozenMap
+from tondo.features.values.naming import checked_column, checked_name, checked_table, did_you_mean
 
 if TYPE_CHECKING:
-    from tondo.features.definitions import FeatureView, ViewRole
+    from tondo.features.definitions.views import FeatureView, ViewRole
 
 DEAD_LETTERS = "_dead_letters"
 """What the name of the table with a source's refused rows ends with."""
@@ -272,7 +272,7 @@ class Source(ByValue):
         if not self.joins:
             set_fields(self, joins=None)
             return
-        from tondo.features.joined import checked_joins, joined_types
+        from tondo.features.definitions.joined import checked_joins, joined_types
 
         joins = checked_joins(self.name, self.joins, self.keep)
         if self.before_image is not None:
@@ -359,7 +359,7 @@ class Source(ByValue):
                     "Use an int or str column.",
                 )
         if self.joins:
-            from tondo.features.joined import check_keys
+            from tondo.features.definitions.joined import check_keys
 
             check_keys(self, columns)
 

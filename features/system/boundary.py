@@ -16,8 +16,8 @@ from types import FrameType
 from typing import Any, ParamSpec, TypeVar, cast
 
 from tondo.features.errors import TondoError
-from tondo.features.extras import install_hint
-from tondo.features.wrong_arguments import wrong_argument
+from tondo.features.system.extras import install_hint
+from tondo.features.system.wrong_arguments import wrong_argument
 
 Arguments = ParamSpec("Arguments")
 Value = TypeVar("Value")

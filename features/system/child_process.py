@@ -18,7 +18,7 @@ def importing_tondo(environ: Mapping[str, str]) -> dict[str, str]:
 
     The user's own packages come first. An installed Tondo is importable anyway and is not added.
     """
-    root = Path(__file__).resolve().parents[1]
+    root = Path(__file__).resolve().parents[2]
     folder = str(root if (root / "tondo.py").is_file() else root.parent)
     paths = environ.get("PYTHONPATH", "").split(os.pathsep)
     if folder in paths or folder in {sysconfig.get_path("purelib"), sysconfig.get_path("platlib")}:

@@ -6,16 +6,16 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from tondo.features.aggregations import Aggregation
-from tondo.features.checks import check_kind
-from tondo.features.definitions import FeatureService, FeatureView, RequestView
-from tondo.features.dtypes import DType
-from tondo.features.frozen import ByValue, Computed, FrozenMap
+from tondo.features.definitions.computed import Computed
+from tondo.features.definitions.views import FeatureView, RequestView
+from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.derivation import needed_for, read_features
 from tondo.features.language.expressions import Expr
+from tondo.features.values.dtypes import DType
+from tondo.features.values.frozen import ByValue, FrozenMap
 
 if TYPE_CHECKING:
-    from tondo.features.library import Library
+    pass
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -130,19 +130,6 @@ class ServicePlan(Computed):
     def request_columns(self) -> dict[str, DType]:
         """The request fields that a request or spine must have, with their types."""
         return {n: t for plan in self.requests for n, t in plan.view.request.items()}
-
-
-def resolve(library: Library, refs: str | FeatureService) -> ServicePlan:
-    """The plan for a service, the name of one, or references such as ``view:feature,view:*``.
-
-    Raises BadInput for an invalid reference, NotFound for an unknown name or fingerprint, and
-    DefinitionError for definitions that do not fit together.
-    """
-    from tondo.features.library import Library
-    from tondo.features.resolution import resolve_service, service_of
-
-    check_kind("resolve()", "library", library, Library)
-    return resolve_service(library, service_of(library, refs))
 
 
 def select_outputs(plan: ServicePlan, columns: Collection[str]) -> ServicePlan:

@@ -58,19 +58,6 @@ class ByValue:
         return hash(structure(self))
 
 
-class Computed(ByValue):
-    """Base of definitions and plans by which values are computed."""
-
-    __slots__ = ()
-
-    @property
-    def fingerprint(self) -> str:
-        """Twelve hex digits for what it computes; descriptions do not change them."""
-        from tondo.features.fingerprint import fingerprint_of
-
-        return fingerprint_of(self)
-
-
 def structure(thing: Any) -> Any:
     """Nested tuples that are equal iff two definitions are: NaN equals NaN, 1 is not True."""
     if is_dataclass(thing):

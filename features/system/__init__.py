@@ -1,0 +1,1 @@
+"""What every package needs of its surroundings: time, files, processes and servers."""

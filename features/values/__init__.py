@@ -1,0 +1,1 @@
+"""Value types, keys, windows and names, which definitions and engines share."""
