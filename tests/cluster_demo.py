@@ -17,12 +17,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.flights import fewer_flights
-from tests.installation import ROOT, Installation, installed
 from tests.servers import cassandra, kafka, maven
 from tests.servers.postgres import postgres_server
 from tests.servers.redis import PASSWORD, GuardedRedis, redis_server
 from tests.servers.storage import storage_server
+from tests.support.app.installation import Installation, installed
+from tests.support.flights import fewer_flights
+from tests.support.paths import ROOT
 
 _PROFILE = ROOT / "configs" / "servers.yaml"
 _NEEDED = "This takes about five minutes and 7 GB of memory."

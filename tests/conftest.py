@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from tondo.training.gallery.database import Database
 
 pytest_plugins = ["tests.suites.plugin"]
-pytest.register_assert_rewrite("tests.online_promises", "tests.online_scripts")
+pytest.register_assert_rewrite("tests.support")
 
 ROOT = Path(__file__).resolve().parent.parent
 

@@ -12,8 +12,8 @@ import sys
 
 from PIL import Image
 
-from tests.browser import HOME, browsing, sign_in
-from tests.installation import ROOT
+from tests.support.app.browser import HOME, browsing, sign_in
+from tests.support.paths import ROOT
 
 _FOLDER = ROOT / "docs" / "pictures"
 

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+from tests.support.paths import ROOT
+
 ROOMS = ("actors", "app", "features", "genai_gateway", "serving", "training")
 
 
@@ -63,14 +64,14 @@ def root() -> Path:
 
 @pytest.fixture(scope="session")
 def modules() -> list[Module]:
-    """Every module of the rooms."""
-    return _modules_under(*ROOMS)
+    """Every module of the packages, the benchmarks and the demo."""
+    return _modules_under(*ROOMS, "examples/bench", "examples/demo")
 
 
 @pytest.fixture(scope="session")
 def all_modules(modules: list[Module]) -> list[Module]:
     """Every module of the rooms and the examples."""
-    return [*modules, *_modules_under("examples")]
+    return list({each.path: each for each in (*modules, *_modules_under("examples"))}.values())
 
 
 @pytest.fixture(scope="session")

@@ -23,7 +23,19 @@ ROOM_MAY = {
     "serving": {"numpy", "orjson", "pyarrow"},
     "genai_gateway": {"orjson"},
     "actors": {"numpy", "orjson", "pyarrow", "ray"},
-    "app": {"click", "numpy", "orjson", "psutil", "pyarrow", "pydantic", "rich", "typer", "yaml"},
+    "app": {
+        "click",
+        "numpy",
+        "orjson",
+        "psutil",
+        "pyarrow",
+        "pydantic",
+        "rich",
+        "typer",
+        "typing_extensions",
+        "yaml",
+    },
+    "examples": {"httpx", "numpy", "orjson", "psutil", "pyarrow", "ray", "typer", "yaml"},
 }
 
 NETWORKS = ("epochs", "networks", "text", "torch")
@@ -144,6 +156,8 @@ def allowed(module: Any) -> set[str]:
     """What a module may import from outside, by its room and its place."""
     own = set(ROOM_MAY[module.room])
     stem = module.path.removesuffix(".py")
+    if module.room == "app" and stem.endswith("/routes"):
+        own |= {"fastapi", "starlette"}
     for place, packages in ONLY_HERE_MAY.items():
         if stem == place or stem.startswith(place if place.endswith("/") else f"{place}/"):
             own |= packages
@@ -191,7 +205,7 @@ def test_only_compose_chooses_implementations(modules: list[Any]) -> None:
     chosen = [
         f"{module.path} imports {name}"
         for module in modules
-        if module.room in {"actors", "app", "serving"}
+        if module.room in {"actors", "app", "examples", "serving"}
         and not module.path.startswith(("examples/bench/", "app/installation/compose"))
         for name in module.imports()
         if name.startswith(IMPLEMENTATIONS)

@@ -17,7 +17,8 @@ import yaml
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
+
 RUNTIME, DEVELOPMENT = LOCKS = ("requirements.lock", "requirements-dev.lock")
 CLUSTERS = ("cluster.yaml", "configs/on-premises.yaml")
 PAGES = sorted(page.relative_to(ROOT).as_posix() for page in ROOT.glob("*.md")) + sorted(

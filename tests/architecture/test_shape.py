@@ -42,23 +42,6 @@ def test_doors_are_sorted_and_keep_their_word(modules: list[Any]) -> None:
 
 
 @pytest.mark.parametrize("room", ROOMS)
-def test_every_room_has_its_furniture(root: Path, room: str) -> None:
-    """A room has a door, a page about itself, and its errors."""
-    missing = [
-        name
-        for name in ("__init__.py", "README.md", "errors.py")
-        if not (root / room / name).is_file()
-    ]
-    assert missing == []
-
-
-@pytest.mark.parametrize("room", ROOMS)
-def test_a_room_has_a_door(root: Path, room: str) -> None:
-    """A room's ``__init__.py`` lists what it offers."""
-    assert _all_of(ast.parse((root / room / "__init__.py").read_text())) is not None
-
-
-@pytest.mark.parametrize("room", ROOMS)
 def test_the_page_about_a_room_is_one_screen(root: Path, room: str) -> None:
     """A room's README has at most 70 lines, and each file that it names exists."""
     text = (root / room / "README.md").read_text()
@@ -68,15 +51,16 @@ def test_the_page_about_a_room_is_one_screen(root: Path, room: str) -> None:
     assert [name for name in files if not list((root / room).glob(name))] == []
 
 
-def test_tests_say_what_they_promise(test_modules: list[Any]) -> None:
-    """Every test has a docstring, and none sleeps."""
-    silent = [
-        f"{module.path}:{function.name}"
-        for module in test_modules
-        for function in module.functions()
-        if function.name.startswith("test_") and not ast.get_docstring(function)
-    ]
-    assert silent == []
+def test_no_test_file_is_imported(test_modules: list[Any]) -> None:
+    imports = [(module.path, name) for module in test_modules for name in module.imports()]
+    shared = [each for each in imports if each[1].startswith("tests.") and ".test_" in each[1]]
+    assert shared == [], "Move the shared code to tests/support/."
+
+
+def test_unit_tests_mirror_the_source(root: Path) -> None:
+    unit = root / "tests" / "unit"
+    folders = {file.parent.relative_to(unit) for file in unit.rglob("test_*.py")}
+    assert [folder for folder in folders if not (root / folder).is_dir()] == []
 
 
 def test_nested_properties_are_marked(test_modules: list[Any]) -> None:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.contracts.test_training_gallery import FAMILY, draft
 from tests.servers.postgres import postgres_server
+from tests.support.training.gallery import FAMILY, draft
 from tondo.app.errors import Unavailable
 from tondo.app.installation.postgres import PostgresSchema
 from tondo.features.testing import ManualClock

@@ -16,7 +16,7 @@ from tests.contracts import event_log_erasure as erasure_promises
 from tests.contracts.event_log import *  # noqa: F403
 from tests.contracts.event_log import Make, Place, closed_afterwards
 from tests.contracts.event_log_erasure import *  # noqa: F403
-from tests.memory_log import MemoryLog
+from tests.support.features.memory_log import MemoryLog
 from tondo.features.stream.embedded import EmbeddedLog
 
 SEGMENT_BYTES = {"embedded": 64 << 20, "embedded in small segments": 300}

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from hypothesis import given
 
-from tests.online_promises import OnlineStorePromises
-from tests.online_scripts import Script, run_beside, scripts
+from tests.support.features.online_promises import OnlineStorePromises
+from tests.support.features.online_scripts import Script, run_beside, scripts
 from tondo.features.durations import SECOND
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import Found, OnlineReads, OnlineStore, Version

@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.paths import ROOT
 from tondo.features.errors import DamagedData, NotFound, Unavailable
 from tondo.features.online.lmdb import CopiedStore, LmdbStore, share
 from tondo.features.online.store import Found, Head, Version
 from tondo.features.system.storage import folder_on_disk
 
-ROOT = Path(__file__).resolve().parents[2]
 VIEW = "carrier@1a2b3c"
 FIRST = Version(VIEW, 1, 1_000, 1, 7)
 SECOND = Version(VIEW, 2, 2_000, 1, 8)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.online_promises import OnlineStorePromises
+from tests.support.features.online_promises import OnlineStorePromises
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.store import OnlineStore

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.contracts.test_training_gallery import FAMILY, draft
 from tests.servers.pgbouncer import Pooler, pooler
 from tests.servers.postgres import PostgresServer
+from tests.support.training.gallery import FAMILY, draft
 from tondo.app.errors import SettingsError
 from tondo.app.installation.postgres import PostgresSchema
 from tondo.features.testing import ManualClock

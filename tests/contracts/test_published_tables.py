@@ -16,9 +16,9 @@ from pyiceberg.table import Table
 from pyiceberg.table.update import AddSnapshotUpdate, RemoveSnapshotsUpdate
 from requests import Timeout
 
-from tests.ports import free_port
 from tests.servers.iceberg import rest_catalog
 from tests.servers.storage import StorageServer
+from tests.support.ports import free_port
 from tondo.features.offline.iceberg import IcebergLake, catalogs
 from tondo.features.offline.iceberg.catalogs import catalog_called
 from tondo.features.offline.iceberg.files import files_below, remove

@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from tests.released.answers import common_part, differences, shape_of
-from tests.released_home import RELEASED, unpacked
+from tests.support.app.released_home import RELEASED, unpacked
 
 pytestmark = [
     pytest.mark.thorough,

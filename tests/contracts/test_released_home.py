@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import math
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -15,8 +14,9 @@ from typing import Any
 
 import pytest
 
-from tests.gateway_world import ask
-from tests.released_home import RELEASED, unpacked
+from tests.support.app.released_answers import ANSWERS, check_holds
+from tests.support.app.released_home import unpacked
+from tests.support.genai_gateway.gateway_world import ask
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.gateway_home import LlmHome
@@ -27,10 +27,7 @@ from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.money.sqlite import SqliteLedger
 from tondo.serving.web.access import FileKeys
 
-ANSWERS: dict[str, Any] = json.loads((RELEASED / "home-v1.json").read_text())
 pytestmark = pytest.mark.thorough
-SAME_PLACE = {"resourceVersion", "updatedAt"}
-"""Of a resource, what changes with its place."""
 Tondo = Callable[..., Any]
 
 
@@ -63,22 +60,6 @@ def entered(project: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def at(now: int) -> Platform:
     """The installation at a time (UTC µs): features with windows depend on it."""
     return replace(open_platform(), clock=ManualClock(now))
-
-
-def check_holds(now: Any, then: Any, place: str) -> None:
-    """What was answered then is there now; there may be more."""
-    if isinstance(then, dict):
-        for key in then.keys() - SAME_PLACE:
-            assert key in now, f"{place}.{key}"
-            check_holds(now[key], then[key], f"{place}.{key}")
-    elif isinstance(then, list):
-        assert len(now) == len(then), place
-        for number, (one, other) in enumerate(zip(now, then, strict=True)):
-            check_holds(one, other, f"{place}[{number}]")
-    elif isinstance(then, float):
-        assert math.isclose(now, then, rel_tol=1e-6), place
-    else:
-        assert now == then, place
 
 
 @pytest.mark.parametrize("read", ANSWERS["reads"], ids=lambda read: " ".join(read["run"][:3]))

@@ -13,7 +13,8 @@ from unittest.mock import AsyncMock, Mock
 import orjson
 import pytest
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
+
 RELEASED = ROOT / "tests" / "released"
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.released_home import unpacked
+from tests.support.app.released_home import unpacked
 
 pytestmark = pytest.mark.thorough
 

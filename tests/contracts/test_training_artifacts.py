@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.stored import new_folders
+from tests.support.stored import new_folders
 from tondo.features.durations import MINUTE, SECOND
 from tondo.features.errors import BadInput, DamagedData, NotFound, Unavailable
 from tondo.training.artifacts import ArtifactStore, LocalArtifacts

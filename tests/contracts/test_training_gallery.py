@@ -17,15 +17,15 @@ import psycopg
 import pytest
 
 from tests.conftest import MakeDatabase
-from tests.databases import change
+from tests.support.databases import change
+from tests.support.paths import ROOT
+from tests.support.training.gallery import FAMILY, draft
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.testing import ManualClock
 from tondo.training.gallery import (
     Condition,
     Gallery,
-    Lineage,
     MemoryGallery,
-    Metric,
     ModelVersion,
     Search,
     SqliteGallery,
@@ -35,32 +35,6 @@ from tondo.training.gallery import (
 )
 from tondo.training.gallery.database import Database
 from tondo.training.gallery.sql import SqlGallery
-
-FAMILY = "flights.arrival_delay"
-ROOT = Path(__file__).resolve().parents[2]
-
-
-def draft(number: int = 1, family: str = FAMILY, run: str = "") -> ModelVersion:
-    return ModelVersion(
-        family=family,
-        digest=f"{number:064x}",
-        service="arrival_delay",
-        metrics=(
-            Metric("auc", 0.75),
-            Metric("auc", None, "test", "origin=JFK"),
-            Metric("logloss", 0.5, "train"),
-        ),
-        primary_metric="auc",
-        lineage=Lineage(
-            run_id=run,
-            snapshots={"lake.landings": 7},
-            features={"carrier_delay": "0123456789ab"},
-            parameters={"eta": 0.1},
-            parents=(1, 2),
-        ),
-        inputs={"entities": {"carrier": "str"}},
-        owner="eta",
-    )
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from typing import Any
 import orjson
 import pytest
 
-from tests.registry_histories import CLIENTS, OPERATIONS, Operation, record
 from tests.servers.process import missing
+from tests.support.training.registry_histories import CLIENTS, OPERATIONS, Operation, record
 
 CHECKER = Path(__file__).resolve().parents[1] / "linearizability"
 pytestmark = pytest.mark.thorough

@@ -15,12 +15,13 @@ import httpx
 import orjson
 import pytest
 
-from tests.drill import Company, all_servers, company, few_servers
-from tests.flights import fewer_flights
-from tests.installation import ROOT, assert_eventually, wait_until
-from tests.launcher import Office, office
-from tests.shop import Body
-from tests.traffic import Pushing, Traffic
+from tests.support.app.drill import Company, all_servers, company, few_servers
+from tests.support.app.installation import assert_eventually, wait_until
+from tests.support.app.launcher import Office, office
+from tests.support.app.shop import Body
+from tests.support.app.traffic import Pushing, Traffic
+from tests.support.flights import fewer_flights
+from tests.support.paths import ROOT
 from tondo.examples.flights.replay import turns
 
 PATIENCE = 300.0

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.conftest import ROOT
-from tests.ports import free_port, free_ports
+from tests.support.ports import free_port, free_ports
 
 if TYPE_CHECKING:
     from tests.servers.cassandra import CassandraNode

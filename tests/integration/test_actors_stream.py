@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import ray
 
-from tests.pings import heads, ping, ping_view, published, undisturbed
+from tests.support.features.pings import heads, ping, ping_view, published, undisturbed
 from tondo.actors.online.event_writer import start_event_writer
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition

@@ -10,8 +10,9 @@ import pytest
 
 from tests.conftest import Tondo
 from tests.servers.storage import StorageServer
-from tests.unit.test_app_backup import labels, shop
-from tests.unit.test_app_erasure import ERASE, KEY, before, held, platform
+from tests.support.app.backup import labels, shop
+from tests.support.app.erasure_fixtures import ERASE, before, platform
+from tests.support.app.erasure_world import KEY, held
 from tondo.app.backup.service.copying import read_digests
 from tondo.app.backup.service.stored import fetched
 from tondo.app.installation.compose import Platform

@@ -10,7 +10,7 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 
 import pytest
 
-from tests.installation import wait_until
+from tests.support.app.installation import wait_until
 from tondo.examples.bench.gateway import Arm, model_server, read_streams
 from tondo.examples.bench.load import (
     OpenLoop,

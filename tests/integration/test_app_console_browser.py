@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.browser import HOME, barriers, browsing, sign_in
-from tests.loopback import on_port
+from tests.support.app.browser import HOME, barriers, browsing, sign_in
+from tests.support.app.console import PAGES, platform
+from tests.support.loopback import on_port
 from tests.unit.conftest import shop
-from tests.unit.test_app_console import PAGES, platform
 from tondo.app.api.application import build_app
 from tondo.app.installation.compose import Platform
 

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tests.erasure_world import DEFINITIONS, KEY, fill, held, joined, values_of
-from tests.installation import assert_eventually
 from tests.servers.redis import RedisServer, redis_server
+from tests.support.app.erasure_world import DEFINITIONS, KEY, fill, held, joined, values_of
+from tests.support.app.installation import assert_eventually
 from tondo.app.catalog.changes import Put
 from tondo.app.catalog.resources import of_definition
 from tondo.app.errors import Unavailable

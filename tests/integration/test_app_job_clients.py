@@ -12,7 +12,7 @@ from ray.exceptions import AuthenticationError
 from ray.job_submission import JobSubmissionClient
 from ray.util.state.api import StateApiClient
 
-from tests.unit.test_app_job_identity import World, world
+from tests.support.app.job_identity import World, world
 from tondo.app.audit.service.log import changes
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.submitters import JOBS_VARIABLE, current_submitter

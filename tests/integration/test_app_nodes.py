@@ -11,9 +11,9 @@ import orjson
 import pytest
 
 from tests.conftest import ROOT
-from tests.nodes import PARTITIONS, VERSION, VIEW, settings_of
-from tests.pings import OUTCOMES, heads, undisturbed
 from tests.servers.redis import redis_server
+from tests.support.app.nodes import PARTITIONS, VERSION, VIEW, settings_of
+from tests.support.features.pings import OUTCOMES, heads, undisturbed
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import load_settings
 from tondo.features.offline.lake import OFFSET, PARTITION
@@ -31,7 +31,8 @@ def test_partitions_move_as_nodes_come_and_die(tmp_path: Path) -> None:
     with redis_server(tmp_path / "redis") as redis:
         variables = settings_of(tmp_path, redis.url)
         out = tmp_path / "seen.json"
-        ran = subprocess.run([sys.executable, "-m", "tests.nodes", out], env=os.environ | variables,
+        ran = subprocess.run([sys.executable, "-m", "tests.support.app.nodes", out],
+                             env=os.environ | variables,
                              cwd=ROOT, capture_output=True, text=True, check=False)  # fmt: skip
         assert ran.returncode == 0, ran.stderr[-5_000:]
         found = orjson.loads(out.read_bytes())

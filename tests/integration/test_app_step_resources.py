@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import ray
 
-from tests.learnable_flights import flights_model, flights_plan, write_flights
+from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.app.errors import BadInput
 from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.apart_steps import ApartSteps
@@ -23,7 +23,7 @@ from tondo.training.trainers.xgboost import LocalTrainer
 
 pytestmark = [pytest.mark.usefixtures("ray_session"), pytest.mark.thorough]
 MODEL = """
-from tests.learnable_flights import flights_model
+from tests.support.training.learnable_flights import flights_model
 
 MODEL = flights_model(1_000)
 """

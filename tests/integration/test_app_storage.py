@@ -11,12 +11,12 @@ from uuid import uuid4
 
 import pytest
 
-from tests import made_packages
 from tests.conftest import Tondo
-from tests.released_home import unpacked
 from tests.servers.pgbouncer import Pooler
 from tests.servers.postgres import PostgresServer
 from tests.servers.storage import StorageServer
+from tests.support.app.released_home import unpacked
+from tests.support.training import made_packages
 from tests.unit.conftest import Exporter
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.installation.compose import open_platform

@@ -9,9 +9,9 @@ import pytest
 from confluent_kafka import Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.installation import assert_eventually
-from tests.memory_topic import AT, SOURCE
 from tests.servers.kafka import kafka_server
+from tests.support.app.installation import assert_eventually
+from tests.support.features.memory_topic import AT, SOURCE
 from tondo.actors.online.feeding import Feeding
 from tondo.features.offline.memory import MemoryLake
 from tondo.features.stream.embedded import EmbeddedLog

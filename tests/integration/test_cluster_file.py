@@ -11,8 +11,8 @@ from ray.autoscaler import tags
 from ray.autoscaler._private.commands import _bootstrap_config
 from ray.autoscaler._private.providers import _get_node_provider
 
-from tests.installation import ROOT
 from tests.servers.storage import storage_server
+from tests.support.paths import ROOT
 
 
 @pytest.mark.thorough

@@ -13,12 +13,12 @@ from typing import Any
 import psycopg
 import pytest
 
-from tests.installation import assert_eventually
 from tests.servers.debezium import debezium
 from tests.servers.kafka import KafkaServer, kafka_server
 from tests.servers.maven import ROOT
 from tests.servers.postgres import PostgresServer
-from tests.topic_messages import conversion, micros
+from tests.support.app.installation import assert_eventually
+from tests.support.features.topic_messages import conversion, micros
 from tondo.features import Entity, FeatureView, Source, col, count, mean
 from tondo.features import sum as total
 from tondo.features.errors import NotFound, Unavailable

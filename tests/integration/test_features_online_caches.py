@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 from redis import Redis as Client
 
-from tests.integration.test_features_online_redis import wait_for
-from tests.online_commands import installation
-from tests.online_promises import FIRST
-from tests.online_promises import VIEW as VIEW_ID
 from tests.servers.cassandra import CassandraNode
 from tests.servers.redis import RedisServer, redis_server
+from tests.support.app.online_jobs import LIBRARY, NOON, VIEW, nothing, plan
+from tests.support.features.online_commands import installation
+from tests.support.features.online_promises import FIRST
+from tests.support.features.online_promises import VIEW as VIEW_ID
+from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
-from tests.unit.test_app_online_jobs import LIBRARY, NOON, VIEW, nothing, plan
 from tondo.actors.online.feature_cache import CachePool, start_feature_cache
 from tondo.app.cluster.service.loop.on_ray import build_cache
 from tondo.app.cluster.service.replica import make_replica

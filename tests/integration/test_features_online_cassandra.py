@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 from hypothesis import given, settings
 
-from tests.online_commands import bring_and_get, installation, online_finding
-from tests.online_load import keeps_what_it_acknowledged, never_goes_back
-from tests.online_promises import (
+from tests.servers.cassandra import DATA_CENTRE, CassandraNode
+from tests.support.features.online_commands import bring_and_get, installation, online_finding
+from tests.support.features.online_load import keeps_what_it_acknowledged, never_goes_back
+from tests.support.features.online_promises import (
     FIRST,
     SECOND,
     THIRD,
@@ -23,8 +24,7 @@ from tests.online_promises import (
     one,
     published,
 )
-from tests.online_scripts import VIEWS, Script, run_beside, scripts
-from tests.servers.cassandra import DATA_CENTRE, CassandraNode
+from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.cassandra.cells import Kept, new_tail

@@ -9,7 +9,14 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.online_load import (
+from tests.servers.cassandra import (
+    DATA_CENTRE,
+    CassandraNode,
+    cassandra_nodes,
+    start_together,
+    until_agreed,
+)
+from tests.support.features.online_load import (
     KEYS,
     LATER,
     STREAMED,
@@ -20,14 +27,7 @@ from tests.online_load import (
     until_answered,
     version,
 )
-from tests.online_promises import VIEW
-from tests.servers.cassandra import (
-    DATA_CENTRE,
-    CassandraNode,
-    cassandra_nodes,
-    start_together,
-    until_agreed,
-)
+from tests.support.features.online_promises import VIEW
 from tondo.features.errors import Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.online.cassandra.connection import answers

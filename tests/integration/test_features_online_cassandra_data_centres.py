@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.online_load import (
+from tests.servers.cassandra import CassandraNode, cassandra_nodes, until_agreed
+from tests.support.features.online_load import (
     KEYS,
     LATER,
     STREAMED,
@@ -18,8 +19,7 @@ from tests.online_load import (
     until_answered,
     version,
 )
-from tests.online_promises import VIEW
-from tests.servers.cassandra import CassandraNode, cassandra_nodes, until_agreed
+from tests.support.features.online_promises import VIEW
 from tondo.features.errors import BadInput, Unavailable
 from tondo.features.online.cassandra import CassandraOptions, CassandraStore, Database
 from tondo.features.system.clock import SystemClock

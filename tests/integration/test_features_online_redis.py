@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import secrets
-import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -16,12 +15,26 @@ import redis
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.installation import assert_eventually
-from tests.online_commands import bring_and_get, installation, online_finding, states
-from tests.online_load import keeps_what_it_acknowledged, never_goes_back
-from tests.online_promises import FIRST, SECOND, THIRD, VIEW, OnlineStorePromises, one, published
-from tests.online_scripts import VIEWS, Script, run_beside, scripts
 from tests.servers.redis import GuardedRedis, RedisServer, redis_server
+from tests.support.app.installation import assert_eventually
+from tests.support.features.online_commands import (
+    bring_and_get,
+    installation,
+    online_finding,
+    states,
+)
+from tests.support.features.online_load import keeps_what_it_acknowledged, never_goes_back
+from tests.support.features.online_promises import (
+    FIRST,
+    SECOND,
+    THIRD,
+    VIEW,
+    OnlineStorePromises,
+    one,
+    published,
+)
+from tests.support.features.online_redis import wait_for
+from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
 from tondo.features.errors import BadInput, DamagedData, Unavailable
 from tondo.features.online.memory import MemoryStore
 from tondo.features.online.redis import RedisOptions, RedisStore, connect
@@ -106,14 +119,6 @@ def on_disk(folder: Path) -> list[str]:
     """The files of a Redis that have the secret; the log of the server is one of them."""
     return [path.name for path in sorted(folder.rglob("*"))
             if path.is_file() and SECRET in path.read_bytes()]  # fmt: skip
-
-
-def wait_for(is_done: Callable[[], bool]) -> None:
-    """Returns once it is."""
-    deadline = time.monotonic() + 60
-    while not is_done():
-        assert time.monotonic() < deadline
-        threading.Event().wait(0.02)
 
 
 def test_what_is_erased_leaves_the_disk(own: RedisServer, tmp_path: Path) -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pyarrow.parquet as pq
 
-from tests.outside_tables import in_postgres, payments, plan, source, spine, views
 from tests.servers.postgres import PostgresServer
+from tests.support.features.outside_tables import in_postgres, payments, plan, source, spine, views
 from tondo.features.offline.ingest import ingest
 from tondo.features.offline.join import join_table
 from tondo.features.offline.memory import MemoryLake

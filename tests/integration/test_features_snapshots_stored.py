@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.servers.storage import StorageServer
-from tests.stored import new_folder
-from tests.unit.test_features_snapshots import found, saved
+from tests.support.features.snapshots import found, saved
+from tests.support.stored import new_folder
 from tondo.features.stream.snapshots import Snapshots, StorageMarks
 from tondo.training.artifacts import LocalArtifacts
 from tondo.training.stored import NearCopies, StoredArtifacts, StoredFolders

@@ -28,9 +28,9 @@ from botocore.credentials import Credentials
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from tests.aws_frames import frame, send_frames
-from tests.gateway_exchange import certified, exchange, exchanged, said
-from tests.gateway_world import (
+from tests.support.genai_gateway.aws_frames import frame, send_frames
+from tests.support.genai_gateway.gateway_exchange import certified, exchange, exchanged, said
+from tests.support.genai_gateway.gateway_world import (
     Answering,
     Got,
     Received,
@@ -43,7 +43,7 @@ from tests.gateway_world import (
     open_test_gateway,
     run,
 )
-from tests.model_doubles import say_hello
+from tests.support.training.model_doubles import say_hello
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import ConfigurationError
 
@@ -486,7 +486,7 @@ def test_claude_on_vertex_is_asked_as_by_its_own_client(
 
 ON_GOOGLES_MACHINES = """
 import sys
-from tests.gateway_world import ask, chat, one_server, open_test_gateway, run
+from tests.support.genai_gateway.gateway_world import ask, chat, one_server, open_test_gateway, run
 
 async def work():
     config = one_server(sys.argv[1], "gemini")

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import ROOT
-from tests.gateway_world import (
+from tests.servers.node import packages
+from tests.support.genai_gateway.gateway_world import (
     KEY,
     ModelServer,
     Received,
@@ -22,8 +23,7 @@ from tests.gateway_world import (
     open_test_gateway,
     unnamed,
 )
-from tests.served_gateway import served
-from tests.servers.node import packages
+from tests.support.genai_gateway.served_gateway import served
 
 pytestmark = pytest.mark.release
 AGENTS = {"@openai/codex": "0.177.3", "@anthropic-ai/claude-code": "2.1.358"}

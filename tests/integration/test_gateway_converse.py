@@ -11,9 +11,9 @@ from botocore.loaders import Loader
 from botocore.model import ServiceModel
 from botocore.validate import ParamValidator
 
-from tests.aws_frames import frame, send_frames
-from tests.gateway_exchange import exchange
-from tests.gateway_world import Got, Received, Wire
+from tests.support.genai_gateway.aws_frames import frame, send_frames
+from tests.support.genai_gateway.gateway_exchange import exchange
+from tests.support.genai_gateway.gateway_world import Got, Received, Wire
 from tondo.genai_gateway.conversation import Json
 
 CHAT, MESSAGES = "chat/completions", "messages"

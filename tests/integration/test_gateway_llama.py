@@ -11,9 +11,9 @@ import anthropic
 import openai
 import pytest
 
-from tests.gateway_world import KEY, one_server_each, open_test_gateway
-from tests.served_gateway import served
 from tests.servers.llama import CONTEXT_TOKENS, MODEL, llama_server
+from tests.support.genai_gateway.gateway_world import KEY, one_server_each, open_test_gateway
+from tests.support.genai_gateway.served_gateway import served
 
 pytestmark = pytest.mark.thorough
 SCHEMAS = {"openai": "/v1", "openai-responses": "/v1", "anthropic": ""}

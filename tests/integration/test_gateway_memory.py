@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.gateway_exchange import echo
-from tests.gateway_world import KEY, ask, chat, open_test_gateway, run
+from tests.support.genai_gateway.gateway_exchange import echo
+from tests.support.genai_gateway.gateway_world import KEY, ask, chat, open_test_gateway, run
 from tondo.genai_gateway.keys import Caller, Limits
 
 CONFIG = echo({"step": "secrets"}, {"step": "pii"}) | {"prices": {"echo": {"free": True}}}

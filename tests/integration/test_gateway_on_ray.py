@@ -18,8 +18,15 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.gateway_world import KEY, Received, Wire, chat, chat_chunks, model_server
-from tests.installation import assert_eventually, wait_until
+from tests.support.app.installation import assert_eventually, wait_until
+from tests.support.genai_gateway.gateway_world import (
+    KEY,
+    Received,
+    Wire,
+    chat,
+    chat_chunks,
+    model_server,
+)
 from tondo.genai_gateway.assembly import GatewayParts, open_gateway
 from tondo.genai_gateway.clock import SystemClock
 from tondo.genai_gateway.config import read_config

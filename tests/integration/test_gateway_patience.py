@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.gateway_exchange import (
+from tests.support.genai_gateway.gateway_exchange import (
     PATHS,
     VERSION,
     HastyClock,
@@ -19,7 +19,7 @@ from tests.gateway_exchange import (
     refusing,
     silent,
 )
-from tests.gateway_world import (
+from tests.support.genai_gateway.gateway_world import (
     Got,
     Received,
     Wire,
@@ -32,7 +32,7 @@ from tests.gateway_world import (
     open_test_gateway,
     run,
 )
-from tests.model_doubles import words_of
+from tests.support.training.model_doubles import words_of
 from tondo.genai_gateway.upstreams import dispatch
 
 BUSY = {"error": {"message": "busy"}}

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from tests.properties.test_gateway_ledger import World
 from tests.servers.redis import RedisServer, redis_server
+from tests.support.genai_gateway.ledger import World
 from tondo.genai_gateway.clock import SECOND, Clock, ManualClock, SystemClock
 from tondo.genai_gateway.errors import GatewayError
 from tondo.genai_gateway.money.allowance import Allowance

@@ -11,8 +11,8 @@ import anthropic
 import openai
 import pytest
 
-from tests.gateway_exchange import refusing
-from tests.gateway_world import (
+from tests.support.genai_gateway.gateway_exchange import refusing
+from tests.support.genai_gateway.gateway_world import (
     KEY,
     ModelServer,
     Received,
@@ -23,8 +23,8 @@ from tests.gateway_world import (
     one_server_each,
     open_test_gateway,
 )
-from tests.model_doubles import FAST
-from tests.served_gateway import served
+from tests.support.genai_gateway.served_gateway import served
+from tests.support.training.model_doubles import FAST
 from tondo.genai_gateway.http import GatewayApp
 
 MODELS = ("openai", "anthropic")

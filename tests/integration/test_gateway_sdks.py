@@ -17,10 +17,15 @@ import openai
 import pytest
 from pydantic import BaseModel
 
-from tests.gateway_world import KEY, ModelServer, one_server_each, open_test_gateway
-from tests.model_doubles import FILLED, speak_anthropic, speak_openai
-from tests.served_gateway import served
 from tests.servers.node import node_modules
+from tests.support.genai_gateway.gateway_world import (
+    KEY,
+    ModelServer,
+    one_server_each,
+    open_test_gateway,
+)
+from tests.support.genai_gateway.served_gateway import served
+from tests.support.training.model_doubles import FILLED, speak_anthropic, speak_openai
 from tondo.genai_gateway.http import GatewayApp
 from tondo.genai_gateway.keys import Caller, Limits
 from tondo.genai_gateway.prompts.store import PromptStore

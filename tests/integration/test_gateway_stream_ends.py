@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.gateway_exchange import exchange, exchanged
-from tests.gateway_world import (
+from tests.support.genai_gateway.gateway_exchange import exchange, exchanged
+from tests.support.genai_gateway.gateway_world import (
     Got,
     Received,
     Wire,
@@ -18,7 +18,7 @@ from tests.gateway_world import (
     run,
     unnamed,
 )
-from tests.model_doubles import FAST, IMPATIENT, words_of
+from tests.support.training.model_doubles import FAST, IMPATIENT, words_of
 from tondo.genai_gateway.conversation import Json
 
 

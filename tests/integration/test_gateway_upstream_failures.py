@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import uvloop
 
-from tests.gateway_exchange import (
+from tests.support.genai_gateway.gateway_exchange import (
     answers,
     asking,
     exchanged,
@@ -20,7 +20,7 @@ from tests.gateway_exchange import (
     refusing,
     silent,
 )
-from tests.gateway_world import (
+from tests.support.genai_gateway.gateway_world import (
     Got,
     Received,
     Wire,
@@ -30,7 +30,7 @@ from tests.gateway_world import (
     one_server,
     run,
 )
-from tests.model_doubles import FAST, IMPATIENT, speak_openai, words_of
+from tests.support.training.model_doubles import FAST, IMPATIENT, speak_openai, words_of
 
 
 async def reset_after_head(_: Received, wire: Wire) -> None:

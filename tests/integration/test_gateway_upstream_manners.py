@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from tests.gateway_exchange import (
+from tests.support.genai_gateway.gateway_exchange import (
     HastyClock,
     certified,
     exchange,
     exchanged_with_two,
     refusing,
 )
-from tests.gateway_world import (
+from tests.support.genai_gateway.gateway_world import (
     Got,
     Received,
     Wire,
@@ -31,7 +31,7 @@ from tests.gateway_world import (
     run,
     unnamed,
 )
-from tests.model_doubles import FAST, say_hello, two_servers, words_of
+from tests.support.training.model_doubles import FAST, say_hello, two_servers, words_of
 from tondo.genai_gateway.conversation import Json
 
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.gateway_exchange import asking, exchange
-from tests.gateway_world import chat_completion, unnamed
+from tests.support.genai_gateway.gateway_exchange import asking, exchange
+from tests.support.genai_gateway.gateway_world import chat_completion, unnamed
 from tondo.genai_gateway.conversation import Json
 
 

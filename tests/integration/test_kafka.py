@@ -22,8 +22,8 @@ from tests.contracts.event_log import closed_afterwards, numbered
 from tests.contracts.event_log_erasure import *  # noqa: F403
 from tests.contracts.event_log_servers import *  # noqa: F403
 from tests.contracts.event_log_servers import TIMEOUT_S, Mortal, OpenLog
-from tests.installation import assert_eventually
 from tests.servers.kafka import PASSWORD, USER, KafkaServer, kafka_server
+from tests.support.app.installation import assert_eventually
 from tondo.app.installation.compose import kafka_log
 from tondo.app.installation.settings import load_settings
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Unavailable

@@ -18,8 +18,8 @@ from tests.contracts.event_log import closed_afterwards, numbered
 from tests.contracts.event_log_erasure import *  # noqa: F403
 from tests.contracts.event_log_servers import *  # noqa: F403
 from tests.contracts.event_log_servers import TIMEOUT_S, Mortal, OpenLog
-from tests.installation import assert_eventually
 from tests.servers.redis import GuardedRedis, RedisServer, redis_server
+from tests.support.app.installation import assert_eventually
 from tondo.features.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.stream.redis import RedisLog
 from tondo.features.stream.redis.erasure import StreamErasure

@@ -9,8 +9,8 @@ from uuid import UUID
 import pyarrow.parquet as pq
 import pytest
 
-from tests.learnable_flights import flights_library, flights_plan
-from tests.unit.test_app_batch_predictions import platform, spine, version
+from tests.support.app.batch_predictions import platform, spine, version
+from tests.support.training.learnable_flights import flights_library, flights_plan
 from tondo.app.data.service import large_work
 from tondo.app.data.service.ingest import put_in
 from tondo.app.data.service.retrieval import JoinOptions, join

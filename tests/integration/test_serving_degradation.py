@@ -12,13 +12,13 @@ import httpx
 import numpy as np
 import pytest
 
-from tests.integration.test_features_online_redis import wait_for
-from tests.online_commands import installation
 from tests.servers.cassandra import CassandraNode
 from tests.servers.fault_proxy import FAULTS, FaultProxy, fault_proxy
 from tests.servers.redis import RedisServer, redis_server
+from tests.support.app.online_jobs import PAIR, SOURCE, VIEW, nothing
+from tests.support.features.online_commands import installation
+from tests.support.features.online_redis import wait_for
 from tests.unit.conftest import Exporter
-from tests.unit.test_app_online_jobs import PAIR, SOURCE, VIEW, nothing
 from tondo.app.catalog.resources import make, of_definition
 from tondo.app.cluster.service.replica import make_replica
 from tondo.app.control.plan import plan as plan_of

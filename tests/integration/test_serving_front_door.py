@@ -18,9 +18,9 @@ from random import Random
 
 import pytest
 
-from tests.installation import assert_eventually, wait_until
-from tests.ports import free_port
 from tests.servers.process import missing
+from tests.support.app.installation import assert_eventually, wait_until
+from tests.support.ports import free_port
 from tondo.features.durations import MILLISECOND, SECOND
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.ray_internals import with_rules

@@ -18,9 +18,9 @@ import httpx
 import psutil
 import pytest
 
-from tests.installation import wait_until
-from tests.ports import free_port
 from tests.servers.process import ServerProcess, missing
+from tests.support.app.installation import wait_until
+from tests.support.ports import free_port
 from tondo.features.system.ray_internals import with_rules
 from tondo.serving.environment import serve_environment
 

@@ -13,7 +13,7 @@ import httpx
 import orjson
 import pytest
 
-from tests.installation import wait_until
+from tests.support.app.installation import wait_until
 from tondo.app.access.keys import ensure_operator_key
 from tondo.app.cluster.service.replica import build_replica
 from tondo.app.installation.compose import platform_at

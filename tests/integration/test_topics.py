@@ -21,9 +21,9 @@ from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from tests.installation import assert_eventually
 from tests.servers.kafka import KafkaServer, kafka_server
 from tests.servers.schema_registry import SchemaRegistry, schema_registry
+from tests.support.app.installation import assert_eventually
 from tondo.features import Source
 from tondo.features.errors import Unavailable
 from tondo.features.offline.memory import MemoryLake

@@ -13,7 +13,7 @@ import orjson
 import pytest
 
 from tests.conftest import ROOT
-from tests.killed_search import TRIALS
+from tests.support.training.killed_search import TRIALS
 from tondo.training.tuning.on_ray import MEASURED
 from tondo.training.tuning.trial import FOLDS
 
@@ -25,7 +25,8 @@ from tondo.training.tuning.trial import FOLDS
 def test_every_trial_counts_once_after_kills(tmp_path: Path, kills: int) -> None:
     """kill -9 at random moments loses no trial, repeats none, and changes none."""
     told = subprocess.run(
-        [sys.executable, "-m", "tests.killed_search", str(tmp_path), str(kills)], cwd=ROOT,
+        [sys.executable, "-m", "tests.support.training.killed_search", str(tmp_path), str(kills)],
+        cwd=ROOT,
         timeout=280, env=os.environ | {"PYTHONPATH": str(ROOT)}, capture_output=True, text=True,
     )  # fmt: skip
     assert told.returncode == 0, told.stderr[-3_000:]

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.learnable_flights import flights_model, flights_plan, write_flights
+from tests.support.training.learnable_flights import flights_model, flights_plan, write_flights
 from tondo.training.dataset import TrainingFrame, make_dataset, write_split
 from tondo.training.on_ray import RayTrainer
 from tondo.training.package.columns import category_sizes

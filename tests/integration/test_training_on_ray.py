@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 import ray
 
-from tests.installation import wait_until
-from tests.killed_search import made_job
-from tests.killed_training import KilledTraining, attempts_of
+from tests.support.app.installation import wait_until
+from tests.support.training.killed_search import made_job
+from tests.support.training.killed_training import KilledTraining, attempts_of
 from tondo.features.system.compute_time import counted
 from tondo.features.system.ray_internals import is_draining, lean_trainer
 from tondo.training.errors import TrainingError

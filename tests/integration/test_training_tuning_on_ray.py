@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from ray.tune import PlacementGroupFactory
 
-from tests.killed_search import made_job
-from tests.unit.test_training_tuning import assert_can_be_trained_again
+from tests.support.training.killed_search import made_job
+from tests.support.training.tuning import assert_can_be_trained_again
 from tondo.features.system.clock import SystemClock
 from tondo.features.system.compute_time import counted
 from tondo.training.progress import silent

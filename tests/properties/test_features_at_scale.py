@@ -10,9 +10,9 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from tests.history import plain, same
-from tests.memory_log import MemoryLog
-from tests.oracle import answer
+from tests.support.features.history import plain, same
+from tests.support.features.memory_log import MemoryLog
+from tests.support.features.oracle import answer
 from tondo.features import (
     Entity,
     FeatureService,

@@ -9,7 +9,7 @@ from typing import Any
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from tests.history import REQUESTS, Event, History, histories, logged, same
+from tests.support.features.history import REQUESTS, Event, History, histories, logged, same
 from tondo.features.online import Served
 from tondo.features.online.behind import Pieces
 from tondo.features.online.consistency import ConsistencyReport, check_in_pieces

@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 
 import tondo.features.offline.spine as spine_module
 import tondo.features.offline.staged_join as staged_module
-from tests.history import plain, same
-from tests.oracle import joined
+from tests.support.features.history import plain, same
+from tests.support.features.oracle import joined
 from tondo.features import (
     Entity,
     FeatureService,

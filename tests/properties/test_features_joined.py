@@ -13,8 +13,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.history import plain, same, spine_of
-from tests.oracle import joined
+from tests.support.features.history import plain, same, spine_of
+from tests.support.features.oracle import joined
 from tondo.features import (
     Entity,
     FeatureService,

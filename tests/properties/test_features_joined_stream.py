@@ -10,10 +10,10 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.crashes import Crash, Fuse
-from tests.history import logged, plain, same
-from tests.memory_log import MemoryLog
-from tests.oracle import joined
+from tests.support.crashes import Crash, Fuse
+from tests.support.features.history import logged, plain, same
+from tests.support.features.memory_log import MemoryLog
+from tests.support.features.oracle import joined
 from tondo.features import Entity, FeatureService, FeatureView, Source, col, count, last, mean, ref
 from tondo.features import sum as total
 from tondo.features.batch.view_test import events_table

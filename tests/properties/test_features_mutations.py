@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.history import plain, same
-from tests.oracle import answer
-from tests.properties.test_features_engines import FLOATS, agrees, state_of
+from tests.support.features.engines import FLOATS, agrees, state_of
+from tests.support.features.history import plain, same
+from tests.support.features.oracle import answer
 from tondo.features import Entity, FeatureView, Source, col, count, last, mean, ref
 from tondo.features import max as greatest
 from tondo.features import sum as total

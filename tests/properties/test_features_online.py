@@ -8,8 +8,17 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.history import REQUESTS, TIMES, Event, History, histories, plain, same, spine_of
-from tests.oracle import answer
+from tests.support.features.history import (
+    REQUESTS,
+    TIMES,
+    Event,
+    History,
+    histories,
+    plain,
+    same,
+    spine_of,
+)
+from tests.support.features.oracle import answer
 from tondo.features.definitions.plan import ViewPlan
 from tondo.features.offline.join import join_table
 from tondo.features.online import Position, Served

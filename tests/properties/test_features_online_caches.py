@@ -8,8 +8,8 @@ from collections.abc import Callable
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.online_world import CUT, LIFE, VIEW, Store, cells, plan
-from tests.unit.test_features_online_tiers import Tier
+from tests.support.features.online_tiers import Tier
+from tests.support.features.online_world import CUT, LIFE, VIEW, Store, cells, plan
 from tondo.features.durations import HOUR, SECOND
 from tondo.features.online import Position, Served
 from tondo.features.online.materialize import view_id

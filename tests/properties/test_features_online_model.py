@@ -7,7 +7,7 @@ from pathlib import Path
 
 from hypothesis import given
 
-from tests.online_scripts import VIEWS, Script, run_beside, scripts
+from tests.support.features.online_scripts import VIEWS, Script, run_beside, scripts
 from tondo.features.online.lmdb import LmdbStore
 from tondo.features.online.memory import MemoryStore
 

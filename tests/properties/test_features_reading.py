@@ -20,7 +20,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.workbooks import write_workbook
+from tests.support.features.workbooks import write_workbook
 from tondo.features.errors import BadInput
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format

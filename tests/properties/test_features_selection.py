@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.history import (
+from tests.support.features.history import (
     REQUESTS,
     Event,
     History,

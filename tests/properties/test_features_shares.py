@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.properties.test_features_engines import OPTIONS, events, view
+from tests.support.features.engines import OPTIONS, events, view
 from tondo.features import Entity, FeatureView, Source, count, hours
 from tondo.features.algebra.state import EntityState
 from tondo.features.algebra.view import ViewAlgebra, counting

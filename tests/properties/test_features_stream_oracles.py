@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.properties.test_features_stream import (
+from tests.support.features.stream_scripts import (
     FILES,
     ROWS,
     SCRIPTS,

@@ -23,7 +23,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.servers.schema_registry import schema_registry
-from tests.topic_messages import (
+from tests.support.features.topic_messages import (
     avro_record,
     conversion,
     message,

@@ -13,7 +13,7 @@ import orjson
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.properties.test_gateway_documents import SURFACES, Strict
+from tests.support.genai_gateway.documents import SURFACES, Strict
 from tondo.genai_gateway.conversation import Answer, ChatRequest, Choice, Text, Usage
 from tondo.genai_gateway.events import (
     Event,

@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import random
 import sqlite3
-from collections import Counter
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -14,24 +11,12 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from tests.support.genai_gateway.ledger import BUDGET, World
 from tondo.genai_gateway.clock import ManualClock
 from tondo.genai_gateway.errors import GatewayError, Limited, OutOfBudget
 from tondo.genai_gateway.money.allowance import Allowance, Reservation
-from tondo.genai_gateway.money.ledger import Batch, Ledger, Line, Meter
+from tondo.genai_gateway.money.ledger import Batch, Line, Meter
 from tondo.genai_gateway.money.sqlite import LEASE, SqliteLedger
-
-BUDGET = Meter("project p", "usd", 1_000)
-TOKENS = Meter("key k", "tokens", 300)
-REQUESTS = Meter("key k", "requests", 40)
-OpenLedger = Callable[[ManualClock, Path | None], Ledger]
-
-
-async def check(ledger: Ledger, beyond: Counter[str]) -> None:
-    """The invariant. ``beyond`` is what was spent of each unit beyond what was set aside."""
-    for balance in await ledger.balances():
-        assert balance.settled >= 0
-        assert balance.held >= 0
-        assert balance.settled + balance.held <= balance.limit + beyond[balance.unit], balance
 
 
 def open_books(replicas: int = 1) -> tuple[ManualClock, SqliteLedger, list[Allowance]]:
@@ -39,104 +24,6 @@ def open_books(replicas: int = 1) -> tuple[ManualClock, SqliteLedger, list[Allow
     clock = ManualClock()
     ledger = SqliteLedger(clock)
     return clock, ledger, [Allowance(ledger, f"r{n}", clock) for n in range(replicas)]
-
-
-class World:
-    """Replicas that reserve, settle, report, die and come back, in a random order. In half of the
-    worlds requests may turn out dearer than what was set aside for them.
-    """
-
-    def __init__(
-        self, seed: int, path: Path | None = None, ledger: OpenLedger = SqliteLedger
-    ) -> None:
-        self.chance = random.Random(seed)
-        self.clock = ManualClock()
-        self.path = path
-        self.ledger: Any = ledger(self.clock, path)
-        self.names = iter(range(10_000))
-        self.replicas = [self.replica() for _ in range(3)]
-        self.under_way: list[tuple[Allowance, Reservation]] = []
-        self.dearer = 30 * self.chance.randint(0, 1)
-        self.beyond: Counter[str] = Counter()
-
-    def replica(self) -> Allowance:
-        """A new replica under a name of its own."""
-        return Allowance(self.ledger, f"r{next(self.names)}", self.clock)
-
-    async def step(self) -> None:
-        """One thing happens."""
-        what = self.chance.choice(
-            ["reserve"] * 5 + ["settle"] * 4 + ["flush"] * 3 + ["die", "wait", "pause", "restart"]
-        )
-        await getattr(self, what)()
-        await self.check()
-
-    async def check(self) -> None:
-        """The invariant holds."""
-        await check(self.ledger, self.beyond)
-
-    async def reserve(self) -> None:
-        """Several requests at once."""
-        needs = {
-            BUDGET: self.chance.randint(0, 90),
-            TOKENS: self.chance.randint(1, 60),
-            REQUESTS: 1,
-        }
-        who = self.chance.choice(self.replicas)
-        ids = [f"q{next(self.names)}" for _ in range(self.chance.randint(1, 4))]
-        done = await asyncio.gather(
-            *(who.reserve(id_, needs) for id_ in ids), return_exceptions=True
-        )
-        for result in done:
-            if isinstance(result, Reservation):
-                self.under_way.append((who, result))
-            else:
-                assert isinstance(result, (Limited, OutOfBudget))
-
-    async def settle(self) -> None:
-        """A request ends, sometimes dearer than was thought, sometimes told twice."""
-        if not self.under_way:
-            return
-        who, reservation = self.under_way.pop(self.chance.randrange(len(self.under_way)))
-        if who not in self.replicas:
-            return
-        spent: Any = {"requests": 1}
-        for meter, _, need in reservation.held[:2]:
-            spent[meter.unit] = self.chance.randint(0, need + self.dearer)
-            self.beyond[meter.unit] += max(0, spent[meter.unit] - need)
-        who.settle(reservation, spent)
-        if self.chance.random() < 0.2:
-            who.settle(reservation, spent)
-
-    async def flush(self) -> None:
-        """A replica reports; sometimes the answer is lost and it reports again."""
-        who = self.chance.choice(self.replicas)
-        if self.chance.random() < 0.3:
-            who._unsent = who._unsent or who._batch()
-            if who._unsent is not None:
-                await self.ledger.report(who._replica, who._unsent)
-        await who.flush()
-
-    async def die(self) -> None:
-        """A replica is gone with all it knew; another takes its place."""
-        self.replicas.remove(self.chance.choice(self.replicas))
-        self.replicas.append(self.replica())
-
-    async def wait(self) -> None:
-        """A little time passes."""
-        self.clock.advance(self.chance.choice([0.1, 1, 3]))
-
-    async def pause(self) -> None:
-        """So much time passes that the ledger gives up everybody for dead."""
-        self.clock.advance(LEASE / 1e6 + self.chance.choice([1, 50]))
-
-    async def restart(self) -> None:
-        """The ledger itself starts again from its file."""
-        if self.path is not None:
-            self.ledger.close()
-            self.ledger = SqliteLedger(self.clock, self.path)
-            for replica in self.replicas:
-                replica._ledger = self.ledger
 
 
 @given(st.integers(0, 10_000))

@@ -7,7 +7,7 @@ import asyncio
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit.test_serving_admission import Door
+from tests.support.serving.admission import Door
 from tondo.features.durations import MILLISECOND
 from tondo.features.errors import DeadlinePassed
 from tondo.serving.admission import Admitted

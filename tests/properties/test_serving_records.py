@@ -9,7 +9,7 @@ import pyarrow as pa
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.logged import logged
+from tests.support.logged import logged
 from tondo.features.online import Served
 from tondo.features.online.served import Position
 from tondo.serving.inputs.degradation import Degradation

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit.test_serving_scaling import Scaled
+from tests.support.serving.scaling import Scaled
 from tondo.serving.capacity.autoscaling import needed, remembered, settled
 
 busy = st.floats(0, 20)

@@ -7,7 +7,7 @@ import pyarrow as pa
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.learnable_flights import flights_plan
+from tests.support.training.learnable_flights import flights_plan
 from tondo.features import col, when
 from tondo.features.definitions.plan import OutputFeature, ServicePlan
 from tondo.training import scores

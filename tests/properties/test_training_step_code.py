@@ -14,7 +14,7 @@ from tondo.training.caching.code import code_of
 FUNCTIONS = 8
 MODULES = ("models/fraud/model.py", "models/fraud/near.py", "far.py")
 MODEL = """
-from tests.learnable_flights import flights_model
+from tests.support.training.learnable_flights import flights_model
 
 def prepare(context):
     return f0()

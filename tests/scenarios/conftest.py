@@ -14,11 +14,18 @@ from pathlib import Path
 
 import pytest
 
-from tests.installation import Installation, WaitTimeout, installed, wait_until
-from tests.ports import free_port
 from tests.scenarios.support import RECOVERY_S, is_healthy, serving
 from tests.servers.collector import Collector, otlp_collector
-from tests.shop import FAMILY, PROJECT, Body, prepare_home, request_bodies, write_project
+from tests.support.app.installation import Installation, WaitTimeout, installed, wait_until
+from tests.support.app.shop import (
+    FAMILY,
+    PROJECT,
+    Body,
+    prepare_home,
+    request_bodies,
+    write_project,
+)
+from tests.support.ports import free_port
 
 
 class SharedPlatform:

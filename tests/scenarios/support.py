@@ -11,9 +11,9 @@ from typing import Any
 import httpx
 import psutil
 
-from tests.installation import REPLICA, Installation, wait_until
-from tests.shop import DEPLOYMENT, FAMILY, PROJECT, Body
-from tests.traffic import ask
+from tests.support.app.installation import REPLICA, Installation, wait_until
+from tests.support.app.shop import DEPLOYMENT, FAMILY, PROJECT, Body
+from tests.support.app.traffic import ask
 from tondo.app.errors import Unavailable
 
 CONTROL = "tondo:control"

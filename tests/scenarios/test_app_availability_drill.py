@@ -21,8 +21,6 @@ import httpx
 import psutil
 import pytest
 
-from tests.alert_inboxes import Inboxes, Notification, alert_inboxes
-from tests.installation import REPLICA, Installation, assert_eventually, installed, wait_until
 from tests.scenarios.support import (
     CONTROL,
     both_replicas_are_up,
@@ -31,8 +29,16 @@ from tests.scenarios.support import (
     kill,
     serving,
 )
-from tests.shop import DEPLOYMENT, FAMILY, PROJECT, Body, prepare_home, replace_in
-from tests.steady_client import RATE, Outcome, SteadyClient
+from tests.support.app.alert_inboxes import Inboxes, Notification, alert_inboxes
+from tests.support.app.installation import (
+    REPLICA,
+    Installation,
+    assert_eventually,
+    installed,
+    wait_until,
+)
+from tests.support.app.shop import DEPLOYMENT, FAMILY, PROJECT, Body, prepare_home, replace_in
+from tests.support.app.steady_client import RATE, Outcome, SteadyClient
 from tondo.app.alerts.policy.findings import PAUSES
 from tondo.app.catalog.platform_parts import FRONT_DOOR, PREDICTORS
 from tondo.app.errors import Unavailable

@@ -10,10 +10,10 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.installation import Installation, assert_eventually, installed, wait_until
 from tests.scenarios.support import ALERT_S, stopped
 from tests.servers.fault_proxy import FaultProxy, fault_proxy
 from tests.servers.redis import redis_server
+from tests.support.app.installation import Installation, assert_eventually, installed, wait_until
 from tests.unit.conftest import DEFINITIONS, PROJECT
 
 pytestmark = [

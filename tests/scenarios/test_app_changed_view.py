@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.installation import Installation
-from tests.shop import DEPLOYMENT, FAMILY, PROJECT, SERVICE, Body, replace_in
+from tests.support.app.installation import Installation
+from tests.support.app.shop import DEPLOYMENT, FAMILY, PROJECT, SERVICE, Body, replace_in
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 

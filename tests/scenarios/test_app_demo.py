@@ -16,8 +16,9 @@ import orjson
 import psutil
 import pytest
 
-from tests.flights import fewer_flights
-from tests.installation import ROOT, own_ports
+from tests.support.app.installation import own_ports
+from tests.support.flights import fewer_flights
+from tests.support.paths import ROOT
 
 
 @pytest.fixture

@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import Tondo
+from tests.support.paths import ROOT
 
-PAGES = Path(__file__).resolve().parents[2] / "docs"
+PAGES = ROOT / "docs"
 _BLOCK = re.compile(r"^```(\w+)(?: (\S+))?\n(.*?)^```$", flags=re.MULTILINE | re.DOTALL)
 
 

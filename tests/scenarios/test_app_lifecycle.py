@@ -10,8 +10,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from tests.installation import Installation, installed
-from tests.shop import FAMILY
+from tests.support.app.installation import Installation, installed
+from tests.support.app.shop import FAMILY
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.installation import REPLICA, Installation, assert_eventually, wait_until
 from tests.scenarios.support import ALERT_S, RECOVERY_S, remote_team, stopped
-from tests.shop import STREAM_WORKER, Body
-from tests.traffic import Traffic
+from tests.support.app.installation import REPLICA, Installation, assert_eventually, wait_until
+from tests.support.app.shop import STREAM_WORKER, Body
+from tests.support.app.traffic import Traffic
 
 pytestmark = [pytest.mark.thorough, pytest.mark.disruptive, pytest.mark.timeout(600)]
 MONITOR = """apiVersion: tondo/v1

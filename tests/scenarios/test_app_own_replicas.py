@@ -8,10 +8,10 @@ from collections.abc import Iterator, Sequence
 
 import pytest
 
-from tests.installation import Installation, wait_until
 from tests.scenarios.support import RECOVERY_S, change_deployment, haproxy_rows, wait_for
-from tests.shop import DEPLOYMENT, FAMILY, Body
-from tests.traffic import Traffic
+from tests.support.app.installation import Installation, wait_until
+from tests.support.app.shop import DEPLOYMENT, FAMILY, Body
+from tests.support.app.traffic import Traffic
 
 OWN = f"tondo-own-{FAMILY}"
 SHARED = "tondo"

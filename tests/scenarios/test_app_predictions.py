@@ -10,10 +10,18 @@ import httpx
 import orjson
 import pytest
 
-from tests.installation import Installation, assert_eventually, wait_until
 from tests.scenarios.support import apply, stopped
-from tests.shop import DEPLOYMENT, FAMILY, FEATURES, REPLAY_SERVICE, SERVICE, TODAY, Body
-from tests.traffic import Traffic, ask
+from tests.support.app.installation import Installation, assert_eventually, wait_until
+from tests.support.app.shop import (
+    DEPLOYMENT,
+    FAMILY,
+    FEATURES,
+    REPLAY_SERVICE,
+    SERVICE,
+    TODAY,
+    Body,
+)
+from tests.support.app.traffic import Traffic, ask
 
 PATH = f"/v1/models/{FAMILY}/predict"
 

@@ -10,7 +10,6 @@ from pathlib import Path
 import httpx
 import pytest
 
-from tests.installation import REPLICA, Installation, assert_eventually, wait_until
 from tests.scenarios.support import (
     CONTROL,
     RECOVERY_S,
@@ -21,7 +20,8 @@ from tests.scenarios.support import (
     running,
     wait_for,
 )
-from tests.shop import (
+from tests.support.app.installation import REPLICA, Installation, assert_eventually, wait_until
+from tests.support.app.shop import (
     DEPLOYMENT,
     EVENTS_PATH,
     FAMILY,
@@ -34,7 +34,7 @@ from tests.shop import (
     orders_in_log,
     stream_orders,
 )
-from tests.traffic import Pushing, Traffic
+from tests.support.app.traffic import Pushing, Traffic
 
 WRITER, APPENDER = "tondo:predictions", "tondo:events"
 

@@ -19,10 +19,19 @@ import psutil
 import pytest
 import yaml
 
-from tests.installation import Installation, assert_eventually, wait_until
 from tests.scenarios.support import running
-from tests.shop import DEPLOYMENT, EVENTS_PATH, FAMILY, SERVICE, STREAM_WORKER, TODAY, Body, order
-from tests.traffic import Traffic
+from tests.support.app.installation import Installation, assert_eventually, wait_until
+from tests.support.app.shop import (
+    DEPLOYMENT,
+    EVENTS_PATH,
+    FAMILY,
+    SERVICE,
+    STREAM_WORKER,
+    TODAY,
+    Body,
+    order,
+)
+from tests.support.app.traffic import Traffic
 from tondo.app.diagnostics.service.dashboards import known_metrics
 
 SAMPLE = re.compile(r"^(?:ray_)?((?:tondo|serve)_\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)

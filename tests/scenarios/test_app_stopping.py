@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.installation import wait_until
 from tests.scenarios.support import RECOVERY_S, is_healthy
-from tests.shop import FAMILY
-from tests.traffic import ask
+from tests.support.app.installation import wait_until
+from tests.support.app.shop import FAMILY
+from tests.support.app.traffic import ask
 
 pytestmark = [pytest.mark.thorough, pytest.mark.disruptive, pytest.mark.timeout(900)]
 REQUESTS = 25

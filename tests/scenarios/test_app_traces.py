@@ -7,9 +7,9 @@ from uuid import uuid4
 
 import pytest
 
-from tests.installation import Installation, assert_eventually
 from tests.servers.collector import Collector, told
-from tests.shop import EVENTS_PATH, FAMILY, Body, order
+from tests.support.app.installation import Installation, assert_eventually
+from tests.support.app.shop import EVENTS_PATH, FAMILY, Body, order
 
 PREDICT, EVENTS = "POST /v1/models/{model}/predict", "POST /v1/sources/{source}/events"
 

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.installation import Installation
 from tests.scenarios.support import wait_for
-from tests.shop import DEPLOYMENT, FAMILY, Body
-from tests.traffic import Traffic
+from tests.support.app.installation import Installation
+from tests.support.app.shop import DEPLOYMENT, FAMILY, Body
+from tests.support.app.traffic import Traffic
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 import orjson
 import pytest
 
-from tests.installation import REPLICA, Installation, assert_eventually, wait_until
 from tests.scenarios.support import RECOVERY_S, apply
-from tests.shop import FAMILY, Body
-from tests.traffic import Traffic
+from tests.support.app.installation import REPLICA, Installation, assert_eventually, wait_until
+from tests.support.app.shop import FAMILY, Body
+from tests.support.app.traffic import Traffic
 
 pytestmark = [pytest.mark.thorough, pytest.mark.disruptive, pytest.mark.timeout(600)]
 

@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser import HOME, barriers, browsing, sign_in
-from tests.installation import Installation, assert_eventually
 from tests.scenarios.support import apply, change_deployment
-from tests.shop import FAMILY, FEATURES, PROJECT, Body
+from tests.support.app.browser import HOME, barriers, browsing, sign_in
+from tests.support.app.installation import Installation, assert_eventually
+from tests.support.app.shop import FAMILY, FEATURES, PROJECT, Body
 
 PATH = f"{HOME}/deployments/{FAMILY}"
 STAGES = {"shadow": "0s", "steps": [50, 100], "every": "1h", "min_requests": 1}

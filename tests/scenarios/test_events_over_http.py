@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from tests.installation import Installation
-from tests.shop import EVENTS_PATH, order, orders_in_lake, orders_in_log, stream_orders
-from tests.traffic import Pushing
+from tests.support.app.installation import Installation
+from tests.support.app.shop import EVENTS_PATH, order, orders_in_lake, orders_in_log, stream_orders
+from tests.support.app.traffic import Pushing
 
 pytestmark = pytest.mark.timeout(600)
 

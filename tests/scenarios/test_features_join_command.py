@@ -18,13 +18,13 @@ import pyarrow.csv as csv
 import pyarrow.parquet as pq
 import pytest
 
-from tests.oracle import joined
+from tests.support.features.oracle import joined
+from tests.support.paths import ROOT
 from tondo.app.cli import run
 from tondo.app.projects.service.loading.paths import load_library
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.values.dtypes import to_arrow
 
-ROOT = Path(__file__).resolve().parents[2]
 MICROS = pa.timestamp("us", tz="UTC")
 Ran = subprocess.CompletedProcess[str]
 DEFINITIONS = '''"""Definitions of a shop."""

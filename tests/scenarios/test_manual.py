@@ -8,8 +8,8 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from tests.installation import Installation, installed, wait_until
-from tests.manual import GUIDES, Reader, blocks, is_shown
+from tests.support.app.installation import Installation, installed, wait_until
+from tests.support.app.manual import GUIDES, Reader, blocks, is_shown
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1_200)]
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from tests.installation import Installation, wait_until
-from tests.shop import TODAY, replace_in
+from tests.support.app.installation import Installation, wait_until
+from tests.support.app.shop import TODAY, replace_in
 from tondo.app.starter.service.templates import make_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(900)]

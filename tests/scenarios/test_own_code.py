@@ -13,9 +13,9 @@ from sklearn.linear_model import LogisticRegression
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 
-from tests.installation import Installation, wait_until
-from tests.shop import TODAY, Body
-from tests.traffic import Traffic
+from tests.support.app.installation import Installation, wait_until
+from tests.support.app.shop import TODAY, Body
+from tests.support.app.traffic import Traffic
 from tondo.app.starter.service.templates import make_project
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]

@@ -16,7 +16,8 @@ import pyarrow as pa
 import pyarrow.csv as csv
 import pytest
 
-from tests.installation import REPLICA, ROOT, Installation, installed, wait_until
+from tests.support.app.installation import REPLICA, Installation, installed, wait_until
+from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(1200)]
 

@@ -7,7 +7,7 @@ from contextlib import suppress
 import psutil
 import pytest
 
-from tests.installation import installed, wait_until
+from tests.support.app.installation import installed, wait_until
 
 pytestmark = [pytest.mark.thorough, pytest.mark.cluster, pytest.mark.timeout(900)]
 CHAT = {"model": "echo", "messages": [{"role": "user", "content": "hi"}]}

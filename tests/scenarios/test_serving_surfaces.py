@@ -10,8 +10,8 @@ import pyarrow as pa
 import pytest
 from tritonclient.grpc import InferenceServerClient, InferInput
 
-from tests.installation import Installation
-from tests.shop import FAMILY, Body
+from tests.support.app.installation import Installation
+from tests.support.app.shop import FAMILY, Body
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 

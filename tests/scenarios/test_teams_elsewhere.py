@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.installation import Installation
 from tests.scenarios.support import apply, remote_team
-from tests.shop import PROJECT
+from tests.support.app.installation import Installation
+from tests.support.app.shop import PROJECT
 
 pytestmark = [pytest.mark.thorough, pytest.mark.timeout(600)]
 BODY = {"entities": {"customer_id": "c1"}, "request": {"amount": 3.0, "items": 1}}

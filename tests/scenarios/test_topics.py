@@ -9,9 +9,9 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.installation import Installation, assert_eventually
 from tests.scenarios.support import RECOVERY_S, kill
 from tests.servers.kafka import kafka_server
+from tests.support.app.installation import Installation, assert_eventually
 from tondo.features.system.clock import SystemClock
 
 pytestmark = [

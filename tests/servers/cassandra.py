@@ -12,9 +12,9 @@ from pathlib import Path
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile, NoHostAvailable
 from cassandra.policies import ConstantReconnectionPolicy, RoundRobinPolicy
 
-from tests.ports import free_port
 from tests.servers import maven
 from tests.servers.process import ServerProcess
+from tests.support.ports import free_port
 
 VERSION = "5.0.6"
 DATA_CENTRE = "datacenter1"

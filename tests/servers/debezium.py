@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.ports import free_port
 from tests.servers import maven
 from tests.servers.kafka import VERSION as KAFKA
 from tests.servers.process import ServerProcess
+from tests.support.ports import free_port
 
 VERSION = "3.2.0.Final"
 _JAVA = ("java", "-Xms128m", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.ports import free_port
 from tests.servers import maven
 from tests.servers.process import ServerProcess
+from tests.support.ports import free_port
 
 VERSION = "1.10.0"
 _JETTY = "11.0.26"

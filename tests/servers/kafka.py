@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.ports import free_port
 from tests.servers import maven
 from tests.servers.certificates import certificates
 from tests.servers.process import ServerProcess
+from tests.support.ports import free_port
 
 VERSION = "4.1.1"
 _SCALA = "2.13"

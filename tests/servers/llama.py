@@ -14,8 +14,8 @@ from pathlib import Path
 import httpx
 
 from tests.conftest import ROOT
-from tests.ports import free_port
 from tests.servers.process import ServerProcess, missing
+from tests.support.ports import free_port
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 CONTEXT_TOKENS = 1_024

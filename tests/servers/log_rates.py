@@ -14,9 +14,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from tests.memory_log import MemoryLog
 from tests.servers.kafka import kafka_server
 from tests.servers.redis import redis_server
+from tests.support.features.memory_log import MemoryLog
 from tondo.features.stream.embedded import EmbeddedLog
 from tondo.features.stream.kafka import KafkaLog
 from tondo.features.stream.log import EventLog

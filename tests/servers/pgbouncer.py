@@ -10,9 +10,9 @@ from pathlib import Path
 
 import psycopg
 
-from tests.ports import free_port
 from tests.servers.postgres import PostgresServer, as_owner
 from tests.servers.process import ServerProcess, missing
+from tests.support.ports import free_port
 
 _START_SECONDS = 30
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import psycopg
 
-from tests.ports import free_port
 from tests.servers.process import ServerProcess, missing
+from tests.support.ports import free_port
 
 _START_SECONDS = 60
 _OWNER = "postgres"

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import redis
 
-from tests.ports import free_port
 from tests.servers.certificates import certificates
 from tests.servers.process import ServerProcess, missing
+from tests.support.ports import free_port
 
 _START_SECONDS = 30
 

@@ -11,7 +11,7 @@ from typing import Any
 from urllib.parse import unquote
 from uuid import UUID
 
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 _KNOWN = ("schema", "schemaType", "references")
 

@@ -7,8 +7,8 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.machines import Machine
 from tests.servers.process import ServerProcess, missing
+from tests.support.app.machines import Machine
 
 _START_SECONDS = 30
 _SETTINGS = """

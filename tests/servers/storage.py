@@ -10,8 +10,8 @@ from pathlib import Path
 
 from pyarrow.fs import S3FileSystem
 
-from tests.ports import free_port
 from tests.servers.process import ServerProcess
+from tests.support.ports import free_port
 
 _START_SECONDS = 60
 _KEY, _SECRET, _REGION = "made-key", "made-secret", "us-east-1"

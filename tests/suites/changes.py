@@ -183,7 +183,7 @@ class Checkout:
         except (OSError, subprocess.CalledProcessError):
             raise CheckoutError(
                 f"Git cannot read {self.root}, and suites need a clone. "
-                "Hint: without one, name the tests: .venv/bin/pytest tests/unit/test_app_plan.py"
+                "Hint: without one, name the tests: .venv/bin/pytest tests/unit/app/alerts"
             ) from None
 
 

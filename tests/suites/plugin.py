@@ -14,8 +14,8 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.installation import WaitTimeout, assert_eventually
 from tests.suites.definitions import DEFINITIONS, QUICK, load_suites, owner
+from tests.support.app.installation import WaitTimeout, assert_eventually
 
 _TIMEOUTS = (WaitTimeout, subprocess.TimeoutExpired, httpx.TimeoutException)
 _NEVER_RETRIED = (assert_eventually.__name__, "__exit__", pytest.FixtureDef.finish.__name__)

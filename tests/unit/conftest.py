@@ -20,8 +20,8 @@ import pyarrow as pa
 import pytest
 
 from tests.conftest import Tondo
-from tests.learnable_flights import START, flights_plan
-from tests.loopback import on_port
+from tests.support.loopback import on_port
+from tests.support.training.learnable_flights import START, flights_plan
 from tondo.features.offline.lake import Lake, TableSpec
 from tondo.features.online import Position, Served
 from tondo.features.system.deadline import ENDLESS, set_deadline
@@ -68,7 +68,7 @@ spec: {tier: 2}
 """
 MODEL = '''"""The model of the shop."""
 
-from tests.learnable_flights import flights_model
+from tests.support.training.learnable_flights import flights_model
 
 MODEL = flights_model(family="shop.fraud", service="fraud", owner="risk")
 '''

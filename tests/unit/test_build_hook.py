@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import runpy
 import sys
-from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
-HOOK = Path(__file__).resolve().parents[2] / "hatch_build.py"
+from tests.support.paths import ROOT
+
+HOOK = ROOT / "hatch_build.py"
 
 
 class HookInterface:

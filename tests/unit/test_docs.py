@@ -13,7 +13,7 @@ import typer
 
 from tests import reference
 from tests.conftest import ROOT
-from tests.manual import GUIDES, is_shown
+from tests.support.app.manual import GUIDES, is_shown
 from tondo.app.catalog.resources import read_yaml
 from tondo.app.cli import app
 

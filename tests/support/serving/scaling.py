@@ -1,0 +1,30 @@
+"""Drives the autoscaler with simulated load."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+from tondo.serving.capacity.autoscaling import IMPORTANT, METRIC, ByBusyTime
+
+
+class Scaled:
+    """Replicas that a policy scales, asked as Serve's controller asks it: with busy times."""
+
+    def __init__(self, replicas: int = 1, least: int = 1, most: int = 8) -> None:
+        self.policy, self.state = ByBusyTime(up_s=10, down_s=60, redundant=2), dict[str, Any]()
+        self.replicas, self.bounds, self.now = replicas, (least, most), 1_000.0
+
+    def after(self, seconds: float, *busy: float, important: float = 0.0) -> int:
+        """The number of replicas, some time later, when they report to be so busy."""
+        self.now += seconds
+        seen = SimpleNamespace(
+            target_num_replicas=self.replicas,
+            current_time=self.now,
+            aggregated_metrics={METRIC: dict(enumerate(busy)), IMPORTANT: {0: important}},
+            capacity_adjusted_min_replicas=self.bounds[0],
+            capacity_adjusted_max_replicas=self.bounds[1],
+            policy_state=self.state,
+        )
+        self.replicas, self.state = self.policy(seen)
+        return self.replicas

@@ -1,0 +1,19 @@
+"""Reads the numbers on an evaluation page."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tests.support.training.learnt import Learnt
+from tondo.training import steps
+from tondo.training.evaluation_page import measured, page_numbers
+from tondo.training.promotion import Promote
+
+
+def numbers_of(made: Learnt) -> dict[str, Any]:
+    """The numbers of the page."""
+    found = measured(made.model, made.dataset, made.package)
+    evaluation = steps.evaluate(made.context, made.dataset, made.package)
+    return page_numbers(
+        made.model, made.package, found, evaluation, {}, None, made.fitted, Promote("it is good")
+    )

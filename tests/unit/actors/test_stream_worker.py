@@ -1,0 +1,105 @@
+"""A stream's worker without Ray: what it tells while its log is away, and when it is back."""
+
+from __future__ import annotations
+
+import gc
+from typing import Any
+
+import pytest
+
+from tests.servers.collector import otlp_collector
+from tests.support.app.installation import wait_until
+from tondo.actors.online.stream_worker import StreamWorker, TracedEvents
+from tondo.features import Source
+from tondo.features.durations import MINUTE, SECOND
+from tondo.features.errors import Unavailable
+from tondo.features.stream.screen import OUTCOMES
+from tondo.features.testing import ManualClock
+from tondo.serving.tracing.tracer import open_traces
+
+NOW = 1_700_000_000 * SECOND
+
+
+def no_topic(_: Source) -> Any:
+    """Must not be called: the source has a log of its own."""
+    raise AssertionError
+
+
+class Partition:
+    """A processor with nothing to read, whose log may be away; keeps up to when it has heard."""
+
+    source = Source("taps", table="lake.taps", stream="taps", event_time="at")
+
+    def __init__(self) -> None:
+        self.away = False
+        self.heard: list[int] = []
+        self.steps = 0
+
+    def step(self, before: int) -> int:
+        """Nothing, or no answer."""
+        self.steps += 1
+        if self.away:
+            raise Unavailable("the log does not answer")
+        return 0
+
+    def flush(self, through: int | None = None) -> None:
+        """Takes note."""
+        self.heard.append(through or 0)
+
+    def backlog(self) -> int:
+        """None."""
+        return 0
+
+    def snapshot(self) -> int:
+        """Nothing to copy."""
+        return 0
+
+    def stats(self) -> dict[str, Any]:
+        """Nothing yet."""
+        counts = [*OUTCOMES, "offset", "quarantined", "rejected_after_copy"]
+        return dict.fromkeys(counts, 0) | {"oldest": None}
+
+    def close(self) -> None:
+        """Nothing to do."""
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+def test_an_outage_is_told_and_never_heard_as_silence() -> None:
+    """An idle worker says up to when it has heard everything; one that cannot read does not."""
+    clock, partition = ManualClock(NOW), Partition()
+    built: Any = partition
+    thresholds = gc.get_threshold()  # a worker takes the process for its own
+    worker = StreamWorker("tondo:stream:taps:0", lambda: built, no_topic, 0.001, clock=clock)
+    try:
+        wait_until(lambda: partition.heard, 30, "a first round")
+        assert set(partition.heard) == {NOW - 10 * SECOND}
+        partition.away = True
+        wait_until(lambda: worker.health()["failing"], 30, "it fails")
+        partition.heard.clear()
+        clock.advance(5 * MINUTE)
+        wait_until(lambda: worker.health()["behind_seconds"] == 300, 30, "it is behind")
+        assert "does not answer" in worker.health()["failing"]
+        assert partition.heard == []
+        partition.away = False
+        wait_until(lambda: not worker.health()["failing"], 30, "it is back")
+        assert worker.health()["behind_seconds"] == 0
+        assert set(partition.heard) == {NOW + 5 * MINUTE - 10 * SECOND}
+    finally:
+        worker.close()
+        gc.set_threshold(*thresholds)
+
+
+def test_the_span_of_an_event_lasts_until_it_is_online() -> None:
+    """Of two events, only the first is online."""
+    with otlp_collector() as collector:
+        traces = open_traces(collector.url, rate=0)
+        events = TracedEvents("tondo:stream:taps:0", lambda: traces)
+        for end in (3, 7):
+            events.follow(end, f"00-{end:032x}-b7ad6b7169203331-01", NOW)
+        events.see(2)
+        events.see(6)
+        events.see(6)
+        traces.close()
+        (span,) = collector.spans
+    assert (span.name, int(span.trace_id.hex(), 16)) == ("online", 3)
+    assert span.start_time_unix_nano == NOW * 1_000 < span.end_time_unix_nano

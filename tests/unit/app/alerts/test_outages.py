@@ -1,0 +1,146 @@
+"""Each part of the platform that stops raises its own alert, and no other."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from tests.support.loopback import answering
+from tests.support.ports import free_port
+from tondo.app.alerts.policy.findings import NOT_YET, Alert
+from tondo.app.alerts.policy.outages import (
+    KINDS,
+    Stopped,
+    part_findings,
+    stream_findings,
+    streams_in,
+)
+from tondo.app.alerts.service import outages as module
+from tondo.app.alerts.service.book import AlertBook
+from tondo.app.alerts.service.outages import Outages
+from tondo.app.catalog.changes import Put
+from tondo.app.catalog.resources import of_definition
+from tondo.app.failures import Unknown
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.home import LEAST_FREE
+from tondo.app.installation.settings import load_settings
+from tondo.features import Source
+from tondo.features.durations import MINUTE, SECOND
+from tondo.features.testing import ManualClock
+
+SOURCE = Source(
+    "flights_landed", table="lake.landed", stream="landings", event_time="at", available_at="known",
+    schema={"k": str, "at": "time", "known": "time"},
+)  # fmt: skip
+SOURCES = streams_in([of_definition(SOURCE)])
+STREAM = {"landings": "tondo:stream:landings:0: does not answer"}
+
+
+def outage_alerts(stopped: Stopped, sources: Any) -> list[Alert]:
+    """The alerts on all parts."""
+    parts = [each for findings in part_findings(stopped).values() for each in findings]
+    return [
+        each for each in (*parts, *stream_findings(stopped, sources)) if isinstance(each, Alert)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("stopped", "found"),
+    [
+        (Stopped(), []),
+        (Stopped(predictors="tondo: a replica died"), ["Platform/predictors"]),
+        (Stopped(store="Redis does not answer"), ["Platform/online-store"]),
+        (Stopped(streams=STREAM), ["Source/flights_landed"]),
+        (Stopped(store="Redis does not answer", streams=STREAM), ["Platform/online-store"]),
+        (Stopped(catalog="it does not answer"), ["Platform/catalog"]),
+        (Stopped(door="it does not answer"), ["Platform/front-door"]),
+        (Stopped(disk="less than 2 GiB are free"), ["Platform/disk"]),
+        (Stopped(streams={"removed": "does not answer"}), []),
+    ],
+)
+def test_each_outage_has_its_alert(stopped: Stopped, found: list[str]) -> None:
+    """Streams that wait for the store are no outage of their own, nor is a removed one."""
+    assert [alert.resource for alert in outage_alerts(stopped, SOURCES)] == found
+
+
+def test_a_part_of_the_platform_can_be_silenced(tondo: Any) -> None:
+    """As its alert calls it, although it is no resource."""
+    said = tondo("alerts", "silence", "Platform/online-store", "--for", "1h", "--reason", "moving")
+    assert (said.code, "Platform/online-store is silent until" in said.out) == (0, True), said.err
+    (change,) = tondo("audit", "-o", "json").data
+    assert (change["subject"], change["reason"]) == ("Platform/online-store", "moving")
+    assert tondo("alerts", "silence", "Platform/other", "--for", "1h").code != 0
+
+
+def test_looking_for_outages_ends_no_other_alert(tmp_path: Path) -> None:
+    """They are looked for more often than the rest, and each look knows only its own kinds."""
+    book = AlertBook(tmp_path / "alerts.db")
+    drift = Alert("Monitor/watch", "drift", "3 of 8 columns drifted")
+    book.note([drift], 0, deliver=False)
+    (outage,) = outage_alerts(Stopped(store="away"), SOURCES)
+    book.note([outage], 1, deliver=False, kinds=KINDS)
+    book.note([drift], 2, deliver=False)
+    assert {alert.kind: alert.ended for alert in book.read(3)[0]} == {"drift": None, "store": None}
+    book.note([], 4, deliver=False, kinds=KINDS)
+    assert {alert.kind: alert.ended for alert in book.read(5)[0]} == {"drift": None, "store": 4}
+    book.note([outage], MINUTE, deliver=False, kinds=KINDS)
+    assert len(book.read(MINUTE)[0]) == 2, "it flickers"
+
+
+def test_a_disk_that_is_nearly_full_is_told(tmp_path: Path, monkeypatch: Any) -> None:
+    """While there is still room to mend it."""
+    outages = Outages(
+        SimpleNamespace(home=SimpleNamespace(root=tmp_path), clock=ManualClock(0)), None
+    )
+    for free, found in ((LEAST_FREE, ""), (LEAST_FREE - 1, "less than 2 GiB are free in ")):
+        room = SimpleNamespace(free=free)
+        monkeypatch.setattr("shutil.disk_usage", {tmp_path: room}.__getitem__)
+        assert outages._disk() == found + (str(tmp_path) if found else "")
+
+
+def test_a_front_door_that_has_closed_is_an_outage() -> None:
+    """One that has not opened yet is unknown while the platform may still be starting."""
+    place = SimpleNamespace(http=f"http://127.0.0.1:{free_port()}", started_at=1.0)
+    platform = SimpleNamespace(cluster=lambda: place, clock=ManualClock(2 * SECOND))
+    outages = Outages(platform, None)
+    assert outages._door() == Unknown(why=NOT_YET)
+    with answering(lambda *about: (200, b"ok")) as url:
+        place.http = url
+        assert outages._door() == ""
+    assert outages._door().startswith(f"{url} does not answer: ")
+    platform.clock.advance(5 * MINUTE)
+    assert "does not answer" in Outages(platform, None)._door(), "after a restart of control"
+    place.http = ""
+    assert outages._door() == ""
+
+
+def test_a_stream_works_only_once_its_worker_has_answered(tmp_path: Path, monkeypatch: Any) -> None:
+    """A silent or missing worker is unknown at first, and a failing check stops no other."""
+    clock, worker = ManualClock(0), "tondo:stream:landings:0"
+    platform = Platform(load_settings(environ={"TONDO_HOME": str(tmp_path)}), clock)
+    with platform.catalog_writer("test") as catalog:
+        catalog.write([Put(of_definition(replace(SOURCE, partitions=1)), 0)])
+    running, health = [worker], {}
+    monkeypatch.setattr(module, "running_workers", lambda: running)
+    monkeypatch.setattr(module, "worker_health", lambda names: health)
+    monkeypatch.setattr(module, "unhealthy", lambda: 1 / 0)
+    outages, unknown = Outages(platform, None), {"landings": Unknown(why=NOT_YET)}
+
+    def after(seconds: int) -> Any:
+        clock.advance(seconds * SECOND)
+        return outages._streams()
+
+    assert (after(0), after(59), after(2)) == (unknown, unknown, STREAM)
+    health[worker] = {"failing": ""}
+    assert after(3) == {}
+    health.clear()
+    assert (after(120), after(6)) == (unknown, STREAM), "one missed answer is no outage"
+    running.clear()
+    assert after(60) == {"landings": f"{worker}: is not running"}
+    stopped = outages()
+    assert stopped.predictors == Unknown(why="ZeroDivisionError: division by zero")
+    assert stopped.store == ""

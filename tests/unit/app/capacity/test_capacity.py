@@ -1,0 +1,157 @@
+"""The capacity planner: what each load takes, and on which measurements that rests."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.conftest import Tondo
+from tests.support.app.capacity import LOAD
+from tondo.app.capacity.service.measured import load_measurements
+from tondo.app.capacity.service.nodes import copies, spares, up
+from tondo.app.capacity.service.plan import Plan, make_plan
+from tondo.app.capacity.service.prices import load_prices
+from tondo.app.capacity.service.workload import Workload
+from tondo.app.errors import BadInput
+from tondo.app.installation.settings import load_settings
+
+
+def planned(load: Workload = LOAD) -> Plan:
+    """A plan with the figures and nodes that Tondo has by itself."""
+    return make_plan(load, load_measurements(), load_prices(), load_settings(environ={}))
+
+
+def number(plan: Plan, kind: str) -> int:
+    """How many nodes of a kind it has."""
+    return {each.kind: each.number for each in plan.nodes}[kind]
+
+
+@pytest.mark.parametrize(
+    ("kind", "change"),
+    [
+        ("serving", {"predictions_per_s": 400_000}),
+        ("serving", {"features": 280}),
+        ("serving", {"hit_rate": 0.5}),
+        ("serving", {"models": 20_000_000}),
+        ("serving", {"events_per_s": 20_000_000}),
+        ("serving", {"availability": 0.999999999}),
+        ("redis", {"predictions_per_s": 400_000}),
+        ("cassandra", {"hit_rate": 0.1}),
+        ("cassandra", {"entities": 1_000_000_000}),
+        ("cassandra", {"node_availability": 0.98}),
+        ("kafka", {"retention_days": 3_000}),
+    ],
+)
+def test_more_takes_more(kind: str, change: dict[str, Any]) -> None:
+    """Whatever grows, the nodes that carry it do."""
+    assert number(planned(replace(LOAD, **change)), kind) > number(planned(), kind)
+
+
+def test_more_replicas_find_less_in_their_caches() -> None:
+    """Each sees fewer requests, so the cost of a prediction grows with the load."""
+    hits = [
+        1 - planned(replace(LOAD, models=models)).replicas.reads.cache.missing
+        for models in (1, 10_000_000, 100_000_000)
+    ]
+    assert sorted(hits, reverse=True) == hits
+    assert hits[0] > hits[-1] > 0
+
+
+def test_the_first_to_break_is_told_with_a_way_out() -> None:
+    """A log rate that is taken from the advice is one that the writer can bear."""
+    first = planned(replace(LOAD, log_rate=1)).limits[0]
+    assert (first.part, first.load > 1) == ("the prediction writer", True)
+    advised = float(first.then.split(" to ")[1].split(" or ")[0])
+    again = {one.part: one for one in planned(replace(LOAD, log_rate=advised)).limits}
+    assert 0.8 < again["the prediction writer"].load <= 1
+    loads = [limit.load for limit in planned().limits]
+    assert sorted(loads, reverse=True) == loads
+
+
+@pytest.mark.parametrize(
+    ("nodes", "needed", "each", "share"),
+    [(3, 2, 0.9, 0.972), (1, 1, 0.999, 0.999), (2, 1, 0.5, 0.75), (5, 0, 0.3, 1), (4, 4, 1, 1)],
+)
+def test_nodes_are_up_together(nodes: int, needed: int, each: float, share: float) -> None:
+    """The binomial distribution, with values from a table."""
+    assert up(nodes, needed, each) == pytest.approx(share)
+
+
+def test_spares_are_as_few_as_suffice() -> None:
+    """One less would not be enough."""
+    for needed in (1, 10, 1_000):
+        more = spares(needed, 0.999, 0.9999)
+        assert up(needed + more, needed, 0.999) >= 0.9999 > up(needed + more - 1, needed, 0.999)
+    assert (copies(0.999, 0.9999), copies(0.99, 0.9999)) == (3, 5)
+
+
+def test_a_report_replaces_what_it_has(tmp_path: Path) -> None:
+    """What the user measured counts; what they did not is Tondo's, and each says whose it is."""
+    report = tmp_path / "mine.json"
+    values = {"replicas_cpu_us_per_prediction": 1_000, "haproxy_cpu_us_per_prediction": None}
+    report.write_text(json.dumps({"name": "serving", "values": values}))
+    own, known = load_measurements(report), load_measurements()
+    assert own["serving.replicas_cpu_us_per_prediction"] == 1_000
+    proxy = "serving.haproxy_cpu_us_per_prediction"
+    assert own[proxy] == known[proxy]
+    sources = [figure.source for figure in own.used.values()]
+    assert sources[0] == "mine.json"
+    assert sources[1].startswith("benchmark of ")
+
+
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        ("{", "not JSON"),
+        ("[1]", "not a benchmark report"),
+        ('{"name": "serving"}', "not a benchmark report"),
+        ('{"name": "gateway", "values": {"a": 1}}', "no figures that a plan"),
+    ],
+)
+def test_what_is_no_report_is_refused(tmp_path: Path, text: str, told: str) -> None:
+    """Plans never rest on something else than the user thinks."""
+    report = tmp_path / "mine.json"
+    report.write_text(text)
+    with pytest.raises(BadInput, match=told):
+        load_measurements(report)
+
+
+def test_prices_are_the_users(tondo: Tondo, tmp_path: Path) -> None:
+    """A table may name only some nodes; a total needs the prices of all."""
+    table = tmp_path / "prices.yaml"
+    ask = ("capacity", "--predictions-per-s", "1000", "--prices", str(table), "--json")
+    table.write_text("currency: EUR\nnodes: {serving: {hour: 1}}")
+    some = tondo(*ask).data
+    assert [node["monthly"] for node in some["nodes"]][:2] == [
+        None,
+        some["nodes"][1]["number"] * 730,
+    ]
+    assert (some["monthly"], some["currency"]) == (None, "EUR")
+    nodes = ", ".join(f"{kind}: {{hour: 1}}" for kind in ("head", "serving", "redis", "cassandra"))
+    table.write_text(f"storage_gb_month: 0\nnodes: {{{nodes}}}")
+    whole = tondo(*ask).data
+    assert whole["monthly"] == 730 * sum(node["number"] for node in whole["nodes"])
+    table.write_text("nodes: {serving: {hour: -1}}")
+    wrong = tondo(*ask)
+    assert (wrong.code, "nodes.serving.hour" in wrong.err) == (2, True)
+
+
+def test_the_price_of_a_cpu_is_that_of_trainings(
+    tondo: Tondo, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Where the table has none."""
+    monkeypatch.setenv("TONDO_TRAINING_CPU_HOUR_PRICE", "0.05")
+    plan = tondo("capacity", "--predictions-per-s", "1000", "-o", "json").data
+    assert plan["nodes"][0]["monthly"] == pytest.approx(8 * 0.05 * 730)
+
+
+def test_a_plan_says_what_it_rests_on(tondo: Tondo) -> None:
+    """The table has every part, and each measurement with its date."""
+    told = tondo("capacity", "--predictions-per-s", "10000000", "--features", "5",
+                 "--hit-rate", "0.95").out  # fmt: skip
+    for part in ("NODES", "cassandra", "Redis", "BREAKS FIRST", "MEASURED", "benchmark of "):
+        assert part in told

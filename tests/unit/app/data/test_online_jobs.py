@@ -1,0 +1,318 @@
+"""The online commands over a real lake and a real online store, without a cluster."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from tests.conftest import Tondo
+from tests.support.app.online_jobs import (
+    ASKED,
+    EVENTS,
+    HISTORY,
+    LIBRARY,
+    NOON,
+    ROW,
+    SOURCE,
+    VIEW,
+    nothing,
+    plan,
+)
+from tests.support.logged import logged
+from tests.support.training.made_packages import put
+from tests.unit.conftest import create_table
+from tondo.app.data.service.ingest import put_in
+from tondo.app.data.service.online import get_online, land, materialize
+from tondo.app.errors import Conflict, NotFound
+from tondo.app.installation.compose import Platform
+from tondo.app.installation.settings import load_settings
+from tondo.app.monitoring.service.served_check import check, record_of
+from tondo.features import (
+    FeatureService,
+    FeatureView,
+    col,
+    mean,
+)
+from tondo.features.algebra.state import EntityState
+from tondo.features.algebra.view import ViewAlgebra
+from tondo.features.batch.view_test import events_table
+from tondo.features.definitions.library import Library
+from tondo.features.durations import HOUR, MINUTE
+from tondo.features.errors import BadInput
+from tondo.features.offline.lake import source_table
+from tondo.features.online.materialize import view_id
+from tondo.features.online.reader import FeatureReader
+from tondo.features.online.store import Head
+from tondo.features.testing import ManualClock
+from tondo.features.values.dtypes import to_arrow
+from tondo.serving.inputs.degradation import degradation_of
+from tondo.serving.inputs.plan import request_shape
+from tondo.serving.models.model import LoadedModel, Scored, Version
+from tondo.serving.prediction_logs.records import Entry
+from tondo.training.gallery import ModelVersion
+
+COLUMNS = [f"{role}__{name}" for role in ("spent", "prev") for name in VIEW.features]
+
+
+@pytest.fixture
+def platform(tondo_home: Path) -> Platform:
+    """An installation at noon, with four events in its lake."""
+    made = Platform(load_settings(None), ManualClock(NOON))
+    lake = made.lake()
+    lake.create(source_table(SOURCE))
+    lake.append("lake.src", events_table(SOURCE, EVENTS))
+    return made
+
+
+@pytest.fixture
+def online(platform: Platform) -> Platform:
+    """The same with the view online."""
+    materialize(platform, VIEW, NOON, nothing)
+    return platform
+
+
+def get(platform: Platform, q: int | None = None, explain: bool = False, **row: Any) -> Any:
+    """Online values of a row."""
+    return get_online(platform, plan(), {**ROW, **row}, q, explain)
+
+
+def test_from_the_lake_to_values(platform: Platform) -> None:
+    """Materialized, then read: values, and states for each of them."""
+    done = materialize(platform, VIEW, NOON, nothing)
+    (remark,) = done.pop("remarks")
+    assert "spent:big in 1 of 2 entities" in remark
+    assert done == {"view": f"spent@{VIEW.fingerprint}", "version": 1, "cut": NOON, "keys": 2}
+    found = get(platform)
+    assert list(found) == ["values", "states"]
+    assert list(found["values"]) == [*COLUMNS, "asked__over", "asked__prev"]
+    assert {name: found["values"][f"spent__{name}"] for name in HISTORY} == HISTORY
+    assert found["values"]["asked__over"] is True
+    assert found["values"]["prev__n"] == found["values"]["asked__prev"] == 1
+    states = found["states"]
+    assert states.pop("spent__big") == "error"
+    assert set(states.values()) == {"value"}
+
+
+def test_unknown_and_null_keys(platform: Platform) -> None:
+    """Absent, counts as 0; a null key is absent, and nothing at all.
+
+    Before anything is online, each value is an error, never a null that looks like no events.
+    """
+    found = get(platform)
+    assert (set(found["values"].values()), set(found["states"].values())) == ({None}, {"error"})
+    materialize(platform, VIEW, NOON, nothing)
+    found = get(platform, k="z", prev_k=None)
+    assert found["values"]["spent__n"] == 0
+    assert found["values"]["prev__n"] is None
+    assert {found["states"][name] for name in COLUMNS} == {"absent"}
+
+
+def test_where_values_came_from(online: Platform) -> None:
+    """By feature: value, state, substitute, time, and the version with its cut."""
+    found = get(online, explain=True)
+    assert list(found) == ["values", "states", "provenance"]
+    assert found["provenance"]["spent__mean"] == {
+        "value": 1.5,
+        "state": "value",
+        "substitute": "none",
+        "at": "2013-11-01T12:00:00+00:00",
+        "position": {"version": 1, "cut": NOON, "offsets": [0]},
+        "tier": "store",
+        "age_s": 0.0,
+    }
+
+
+def test_the_past_is_answered_offline(online: Platform) -> None:
+    """Before the cut, with the states that it had then, from a snapshot that is named."""
+    online.clock.advance(HOUR)  # type: ignore[attr-defined]
+    before = get(online, NOON - MINUTE, explain=True)
+    assert before["values"]["spent__n"] == 0
+    assert before["values"]["spent__mean"] == 1.0
+    assert before["values"]["spent__last_at"] == "2013-11-01T10:00:00+00:00"
+    assert before["values"]["spent__big"] == 2**62
+    assert before["values"]["asked__over"] is False
+    assert (before["states"]["spent__n"], before["states"]["spent__mean"]) == ("empty", "value")
+    assert before["offline"]["snapshots"] == {
+        "lake.src": online.lake().describe("lake.src").snapshot
+    }
+    assert before["provenance"]["spent__mean"]["position"] is None
+    after = get(online, NOON - MINUTE + 1)
+    assert (after["values"]["spent__n"], after["values"]["spent__mean"]) == (1, 1.5)
+    assert after["states"]["spent__big"] == "error"
+    long_ago = get(online, NOON - 2 * HOUR)
+    assert {long_ago["states"][name] for name in COLUMNS} == {"absent"}
+    null = get(online, NOON - MINUTE, k=None)
+    assert null["states"]["spent__n"] == "absent"
+    assert null["values"]["spent__n"] is None
+
+
+def test_what_the_stream_has_passed_is_answered_offline(online: Platform) -> None:
+    """A question from before the newest streamed event is not moved behind it, nor guessed."""
+    store, algebra = online.online(), ViewAlgebra(VIEW)
+    (version,) = store.versions(view_id(VIEW))
+    late = {**EVENTS[0], "n": 1, "at": NOON + HOUR, "known": NOON + HOUR}
+    (row,) = algebra.rows(events_table(SOURCE, [late]))
+    state = EntityState(algebra.slots)
+    state.add(row)
+    head = Head(1, NOON + HOUR, NOON + HOUR)
+    store.write_head(version, 0, [(row.key, state.pack())], head)
+    passed = get(online, NOON + 10 * MINUTE, explain=True)
+    assert passed["values"]["spent__n"] == 1
+    assert passed["values"]["spent__age"] == 2_400.0
+    assert "offline" in passed
+    after = get(online, NOON + HOUR + 1)
+    assert after["values"]["spent__age"] == 1e-6
+
+
+def test_a_cut_in_the_future_is_refused(platform: Platform) -> None:
+    """By the platform's clock; nothing comes online."""
+    with pytest.raises(BadInput, match="the cut is in the future"):
+        materialize(platform, VIEW, NOON + 1, nothing)
+    assert set(get(platform)["states"].values()) == {"error"}
+
+
+def test_one_materialization_of_a_view_at_a_time(platform: Platform) -> None:
+    """A second one is told so and changes nothing; the next one after it finds the view free."""
+    refused: list[str] = []
+
+    def again(what: str, done: int, total: int) -> None:
+        with pytest.raises(Conflict, match="is materializing spent@") as error:
+            materialize(platform, VIEW, NOON - HOUR, nothing)
+        refused.append(error.value.hint)
+
+    first = materialize(platform, VIEW, NOON, again)
+    assert refused == ["Try again when it has finished."]
+    assert [v.cut for v in platform.online().versions(view_id(VIEW))] == [NOON]
+    assert (first["version"], materialize(platform, VIEW, NOON, nothing)["version"]) == (1, 2)
+
+
+def test_rows_of_files_that_are_not_online_are_said(tondo: Tondo, shop: Path) -> None:
+    """A stream does not have them: when they come in, and when a cut leaves them out."""
+    definitions, table = shop / "definitions.py", 'table="lake.payments"'
+    streamed = definitions.read_text().replace(table, f'{table}, stream="p"')
+    definitions.write_text(streamed)
+    assert tondo("apply", shop, "--yes").code == 0
+    rows = "a,1.0,2013-01-01T00:00:00Z\na,3.0,2013-01-01T01:00:00Z\n"
+    Path("paid.csv").write_text(f"card,amount,paid_at\n{rows}")
+    ingest = ("features", "ingest", "payments", "paid.csv", "-o", "json")
+    bring = ("features", "materialize", "spending", "-o", "json")
+    assert "toMaterialize" not in tondo(*ingest).data  # it is not online at all
+    early, now = tondo(*bring, "--until", "2013-01-01T01:00:00Z"), tondo(*bring)
+    again, known = tondo(*ingest, "--again"), tondo(*ingest)
+    assert again.data["toMaterialize"] == ["spending"]
+    assert "online yet: tondo features materialize spending" in again.err
+    assert "toMaterialize" not in known.data
+    assert early.data["leftOut"] == 1
+    assert "without 1 rows from files" in early.err
+    assert ("leftOut" in now.data, now.err.count("from files")) == (False, 0)
+
+
+def served_and_logged(platform: Platform, spoil: float | None = None, at: int = NOON) -> None:
+    """Three answers in the prediction log; the last one's mean may be another."""
+    shape = request_shape(plan())
+    reader = FeatureReader(plan(), platform.online(), cache_us=0, clock=platform.clock)
+    loaded = LoadedModel(Version("f", 1), "d", shape, reader, lambda rows: None, None)  # type: ignore
+    rows: list[dict[str, Any]] = [ROW, {**ROW, "k": "z"}, {**ROW, "k": "c", "prev_k": None}]
+    served = reader.read(rows, [at] * 3)
+    if spoil is not None:
+        served[2].values[1] = spoil
+    scored = Scored([0.5] * 3, served, degradation_of(shape.outputs, served))
+    records = logged(Entry("r", loaded.version, loaded.plan, rows, at, scored, 7))
+    create_table(platform.lake(), "lake.predictions_f", records)
+
+
+def test_what_was_served_is_checked(online: Platform) -> None:
+    """All of it is what offline makes of the same position; errors are not compared."""
+    served_and_logged(online)
+    found = check(online, LIBRARY, "svc", nothing)
+    assert (found["service"], found["rows"], found["mismatches"]) == ("svc", 3, 0)
+    assert found["values"] == 3 * 12 - 1
+    assert found["differences_at_q"] == 0
+    assert found["gap"] == {"p50": 0.0, "p99": 0.0, "max": 0.0}
+    assert [column["column"] for column in found["columns"]][:2] == ["spent__n", "spent__mean"]
+
+
+def test_a_value_that_is_not_what_it_should_be_is_named(online: Platform) -> None:
+    """The column, and how far it is off."""
+    served_and_logged(online, spoil=24.0)
+    found = check(online, LIBRARY, "svc", nothing)
+    assert found["mismatches"] == found["differences_at_q"] == 1
+    (wrong,) = [column for column in found["columns"] if column["different"]]
+    assert (wrong["column"], wrong["differences_at_q"]) == ("spent__mean", 1)
+    assert wrong["smape"] == pytest.approx(1.0 / 2)
+
+
+def test_a_model_is_held_to_what_it_has_learned(online: Platform) -> None:
+    """A view that means something else by now does not make wrong what was served before."""
+    served_and_logged(online)
+    doubled = {**VIEW.features, "mean": mean(col("x") * 2)}
+    now = FeatureView(VIEW.name, entity=VIEW.entity, source=SOURCE, features=doubled)
+    service = FeatureService("svc", [now, now.as_("prev", key={"k": "prev_k"}), ASKED])
+    library = Library.from_definitions([service])
+    assert check(online, library, "svc", nothing)["mismatches"] > 0
+    register(online)
+    found = check(online, library, "svc", nothing)
+    assert (found["rows"], found["values"], found["mismatches"]) == (3, 3 * 12 - 1, 0)
+
+
+def register(platform: Platform) -> None:
+    """Keeps the package of the version that has answered."""
+    frame = pa.table({o.column: pa.nulls(9, to_arrow(o.dtype)) for o in plan().outputs})
+    frame = frame.append_column("__label", pa.array([0.0, 1.0, 1.0] * 3))
+    digest = put(platform.home.artifacts, plan(), frame, "spent__mean", "f")
+    with platform.gallery_writer("the test") as gallery:
+        gallery.create(ModelVersion("f", digest, "svc"))
+
+
+def test_one_prediction_is_recomputed_from_its_own_events(online: Platform) -> None:
+    """Of its features, only the spoilt one differs, and errors are not compared."""
+    served_and_logged(online, spoil=24.0)
+    register(online)
+    rows = [
+        record_of(online, request, has_recomputed=True)["features"]
+        for request in ("r", "r/1", "r/2")
+    ]
+    known = [each for row in rows for each in row if each["same"] is not None]
+    assert len(known) == 3 * 12 - 1
+    (wrong,) = [each for each in known if not each["same"]]
+    assert (wrong["feature"], wrong["value"]) == ("spent__mean", 24.0)
+    assert wrong["recomputed"] == 8.0
+
+
+def test_replaced_history_is_no_mismatch(online: Platform) -> None:
+    """What was served of rows that are others now says nothing, until the view is online again."""
+    served_and_logged(online)
+    right = online.home.root / "right.parquet"
+    pq.write_table(events_table(SOURCE, [{**EVENTS[0], "x": 5.0}]), right)
+    span = (NOON - 3 * HOUR, NOON - HOUR)
+    done = put_in(online, LIBRARY, SOURCE.name, [right], span=span, advance=nothing)
+    assert (done["rows"], done["replaced"]) == (1, 1)
+    found = check(online, LIBRARY, "svc", nothing)
+    assert (found["values"], found["mismatches"]) == (0, 0)
+    online.clock.advance(MINUTE)  # type: ignore[attr-defined]
+    materialize(online, VIEW, NOON + MINUTE, nothing)
+    served_and_logged(online, at=NOON + MINUTE)
+    found = check(online, LIBRARY, "svc", nothing)
+    assert (found["values"], found["mismatches"]) == (3 * 12 - 1, 0)
+
+
+def test_nothing_to_check(platform: Platform) -> None:
+    """Nobody predicted: that is said, with what to do. Nothing is in memory either."""
+    with pytest.raises(NotFound, match="no prediction of service 'svc'") as error:
+        check(platform, LIBRARY, "svc", nothing)
+    assert "Send a request" in error.value.hint
+    assert land(platform, LIBRARY) == {}
+
+
+def test_what_a_killed_materialization_left_is_removed(platform: Platform) -> None:
+    """Its files can be as large as the table."""
+    place = platform.home.run / "materialize"
+    left = place / f"{view_id(VIEW)}.files" / "tondo-tail-x" / "events-0.arrow"
+    left.parent.mkdir(parents=True)
+    left.write_bytes(b"?")
+    materialize(platform, VIEW, NOON, nothing)
+    assert [path.name for path in place.iterdir()] == [view_id(VIEW)]

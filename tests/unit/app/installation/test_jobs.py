@@ -1,0 +1,153 @@
+"""Ray jobs of a cluster that goes on without us."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from tests.support.loopback import answering
+from tondo.app.diagnostics.service.status import _actor_states
+from tondo.app.errors import Unavailable
+from tondo.app.installation.cluster import Cluster
+from tondo.app.installation.jobs.outcomes import Outcome, outcome
+from tondo.app.installation.jobs.ray_jobs import (
+    failure,
+    follow,
+    forget,
+    open_jobs,
+    stop,
+    stop_chores,
+    submit,
+)
+
+
+def test_who_leaves_a_cluster_leaves_no_chore() -> None:
+    """It would write to a lake that nobody answers for any more; the jobs of people go on."""
+    jobs: dict[str, Any] = {}
+
+    def dashboard(method: str, path: str, _: object, body: bytes) -> tuple[int, bytes]:
+        """As much of Ray's dashboard as takes jobs in, lists them as running, and stops them."""
+        if method == "GET":
+            job = {"type": "SUBMISSION", "entrypoint": "tondo", "status": "RUNNING"}
+            listed = [job | {"submission_id": id, "metadata": about} for id, about in jobs.items()]
+            told: Any = {"ray_version": "9.9"} if path == "/api/version" else listed
+        elif path.endswith("/stop"):
+            del jobs[path.split("/")[3]]
+            told = {"stopped": True}
+        else:
+            asked = json.loads(body)
+            jobs[asked["submission_id"]] = asked["metadata"]
+            told = {"submission_id": asked["submission_id"], "job_id": ""}
+        return 200, json.dumps(told).encode()
+
+    with answering(dashboard) as url:
+        cluster = Cluster("x", "127.0.0.1:1", url, "/home", {})
+        submit(cluster, "maintain-lake-1", ["lake", "maintain"], {"for": "the lake"}, niceness=10)
+        submit(cluster, "train-m", ["train", "m"], {"for": "m"})
+        stop_chores(cluster)
+    assert list(jobs) == ["train-m"]
+
+
+@contextmanager
+def answering_about_jobs(status: int) -> Iterator[Cluster]:
+    """A cluster whose dashboard tells its version, and has one answer to everything else."""
+
+    def dashboard(_: str, path: str, *__: object) -> tuple[int, bytes]:
+        return (200, b'{"ray_version": "9.9"}') if path == "/api/version" else (status, b"no agent")
+
+    with answering(dashboard) as url:
+        yield Cluster("x", "127.0.0.1:1", url, "/home", {})
+
+
+@pytest.mark.parametrize("status", [400, 500, 503])
+@pytest.mark.parametrize(
+    "ask",
+    [
+        failure,
+        outcome,
+        forget,
+        stop,
+        lambda cluster, job: follow(cluster, job, lambda: None),
+        lambda cluster, job: submit(cluster, job, ["train", "m"], {}),
+    ],
+)
+def test_a_failed_request_is_not_taken_for_a_job_that_is_gone(ask: Any, status: int) -> None:
+    """The job may still be running. Schedules show such errors in their status."""
+    with (
+        answering_about_jobs(status) as cluster,
+        pytest.raises(Unavailable, match=r"train-m.*no agent"),
+    ):
+        ask(cluster, "train-m")
+
+
+def test_a_closed_pipe_is_not_blamed_on_the_dashboard() -> None:
+    """As when the progress of a training is piped into head."""
+    job = {"ray_version": "9.9", "type": "SUBMISSION", "entrypoint": "tondo", "status": "RUNNING"}
+
+    def tick() -> None:
+        raise BrokenPipeError
+
+    with answering(lambda *_: (200, json.dumps(job).encode())) as url:
+        cluster = Cluster("x", "127.0.0.1:1", url, "/home", {})
+        with pytest.raises(BrokenPipeError):
+            follow(cluster, "train-m", tick)
+
+
+def test_a_job_that_ray_does_not_know_has_ended() -> None:
+    """Ray forgets its jobs when the platform stops."""
+    with answering_about_jobs(404) as cluster:
+        stop(cluster, "train-m")
+        forget(cluster, "train-m")
+        assert failure(cluster, "train-m") == "the platform stopped before the job ended"
+        assert outcome(cluster, "train-m").was_stopped
+
+
+@pytest.mark.parametrize(
+    ("code", "transient"),
+    [(1, False), (-11, False), (75, True), (-9, True), (137, True), (None, True)],
+)
+def test_the_exit_code_says_whether_a_job_may_succeed_later(code: Any, transient: bool) -> None:
+    """The words of its error do not."""
+    job = {"ray_version": "9.9", "type": "SUBMISSION", "entrypoint": "tondo", "status": "FAILED"}
+
+    def dashboard(_: str, path: str, *__: object) -> tuple[int, bytes]:
+        log = {"logs": "Error: no column is named timed out"}
+        answer = log if path.endswith("/logs") else job | {"driver_exit_code": code}
+        return 200, json.dumps(answer).encode()
+
+    with answering(dashboard) as url:
+        ended = outcome(Cluster("x", "127.0.0.1:1", url, "/home", {}), "j")
+    assert ended == Outcome("no column is named timed out", transient)
+
+
+@pytest.mark.parametrize("status", [404, 500, 503])
+def test_a_failing_dashboard_is_unavailable(status: int) -> None:
+    """Like one that is gone, whatever it answers."""
+    with answering(lambda *_: (status, b"")) as url, pytest.raises(Unavailable, match=url):
+        open_jobs(Cluster("x", "127.0.0.1:1", url, "/home", {}))
+
+
+@pytest.mark.parametrize("variable", ["RAY_ADDRESS", "RAY_API_SERVER_ADDRESS"])
+def test_rays_variables_do_not_redirect_requests(
+    monkeypatch: pytest.MonkeyPatch, variable: str
+) -> None:
+    """A shell may have them set for another cluster."""
+    actors = {"result": [], "total": 0, "num_after_truncation": 0, "num_filtered": 0}
+    answers = {
+        "/api/version": {"ray_version": "9.9"},
+        "/api/jobs/": {"submission_id": "train-m", "job_id": ""},
+        "/api/v0/actors": {"result": True, "data": {"result": actors}},
+    }
+
+    def dashboard(_: str, path: str, *__: object) -> tuple[int, bytes]:
+        return 200, json.dumps(answers[path.partition("?")[0]]).encode()
+
+    with answering(dashboard) as url, answering_about_jobs(500) as other:
+        monkeypatch.setenv(variable, other.dashboard)
+        cluster = Cluster("x", "127.0.0.1:1", url, "/home", {})
+        assert submit(cluster, "train-m", ["train", "m"], {}) == "train-m"
+        assert _actor_states(cluster) == {}

@@ -1,0 +1,18 @@
+"""The table of detectors in the guide for authors of policies is what the command prints."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.paths import ROOT
+from tondo.app.cli import run
+
+GUIDE = ROOT / "docs/guardrails.md"
+
+
+def test_the_guide_says_what_is_measured(capsys: pytest.CaptureFixture[str]) -> None:
+    """Line by line: a detector that becomes better or worse changes the page, or fails here."""
+    assert run(["llm", "detectors"]) == 0
+    printed = capsys.readouterr().out
+    assert "injection" in printed
+    assert printed in GUIDE.read_text()

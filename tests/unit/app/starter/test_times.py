@@ -1,0 +1,197 @@
+"""``init --data`` finds times in parts, and takes no attribute for the time of a row."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from tests.support.app.starter.prepare_script import check_prepare_script
+from tests.support.app.starter.structure import ROWS, Draft, Drafter, days, draft, loans, random
+from tondo.app.errors import BadInput
+from tondo.app.starter.service.draft.project import draft_project
+from tondo.features.durations import DAY
+from tondo.features.reading.format import Format
+
+__all__ = ["draft", "random"]
+Random = np.random.Generator
+Spelling = Callable[[Any], dict[str, Any]]
+SPELLINGS: dict[str, tuple[str, Spelling]] = {
+    "years": ("YS", lambda t: {"Year": t.year}),
+    "quarters": ("QS", lambda t: {"year": t.year, "qtr": [f"Q{q}" for q in t.quarter]}),
+    "months": ("MS", lambda t: {"MoSold": t.month, "YrSold": t.year}),
+    "names": ("MS", lambda t: {"arrival_date_year": t.year, "arrival_date_month": t.month_name()}),
+    "abbreviations": ("MS", lambda t: {"year": t.year, "month": t.strftime("%b")}),
+    "decimals": ("MS", lambda t: {"time": np.round(t.year + (t.month - 1) / 12, 2)}),
+    "fractions": ("5D", lambda t: {"year": t.year + (t.day_of_year - 1) / (365 + t.is_leap_year)}),
+    "weeks": ("W-MON", lambda t: {n: t.isocalendar()[n].to_numpy() for n in ("year", "week")}),
+    "days": ("11D", lambda t: {"day_of_month": t.day, "month": t.month, "year": t.year}),
+    "hours": ("31h", lambda t: {n: getattr(t, n) for n in ("year", "month", "day", "hour")}),
+}
+
+
+def panel(random: Random, frequency: str, periods: int = 40) -> tuple[Any, dict[str, Any]]:
+    """The times and the other columns of shuffled rows for six regions, beginning before 1970."""
+    times = pd.date_range("1968-12-01", periods=periods, freq=frequency, tz="UTC").repeat(6)
+    order = random.permutation(len(times))
+    regions = np.tile(list("abcdef"), periods)[order]
+    return times[order], {"region": regions, **{n: random.random(len(times)) for n in "xy"}}
+
+
+def stored_times(project: Draft, table: str = "sales") -> list[Any]:
+    """The event times of a prepared table."""
+    rows = pd.read_parquet(project.folder / "data" / f"{table}.parquet")
+    return list(rows["event_time"].dt.round("s"))
+
+
+@pytest.mark.parametrize("spelling", SPELLINGS)
+def test_parts_give_back_the_times_that_they_were_made_of(
+    draft: Drafter, random: Random, spelling: str
+) -> None:
+    """Found or named, and again by prepare.py."""
+    frequency, spell = SPELLINGS[spelling]
+    times, columns = panel(random, frequency)
+    for option in ("", ",".join(spell(times))):
+        project = draft({"sales": columns | spell(times)}, time=option)
+        assert stored_times(project) == list(times)
+        assert project.split.startswith("TimeSplit")
+        assert check_prepare_script(project.folder) == {"sales"}
+    assert draft({"sales": columns | spell(times)}, time="none").split.startswith("RandomSplit")
+
+
+@pytest.mark.parametrize(
+    ("frequency", "periods", "days_apart"), [("YS", 12, 366), ("QS", 20, 92), ("MS", 5, 31)]
+)
+def test_histories_reach_the_previous_period(
+    draft: Drafter, random: Random, frequency: str, periods: int, days_apart: int
+) -> None:
+    """They also do not average the parts of the time."""
+    times, columns = panel(random, frequency, periods)
+    tables = {"sales": {"year": times.year, "month": times.month} | columns}
+    definitions = draft(tables, time="year,month", key="region").definitions
+    windows = re.findall(r"over\(f\.days\((\d+)\)\)", definitions)
+    assert min(map(int, windows)) > days_apart
+    assert 'f.mean(f.col("x"))' in definitions
+    assert 'f.mean(f.col("year"))' not in definitions
+
+
+@pytest.mark.parametrize("periods", [3, 4, 5, 7])
+def test_each_part_of_the_split_gets_a_period(draft: Drafter, random: Random, periods: int) -> None:
+    """Even with only three years."""
+    times, columns = panel(random, "YS", periods)
+    project = draft({"sales": columns | {"year": times.year}})
+    text = (project.folder / "models/y/model.py").read_text()
+    bounds = pd.to_datetime(re.findall(r'fromisoformat\("(.*)"', text))
+    assert set(bounds.searchsorted(times, side="right")) == {1, 2, 3}
+
+
+@pytest.mark.parametrize("name", ["year", "year_built", "birth_year", "ModelYear"])
+def test_a_year_that_may_be_an_attribute_is_not_assumed(
+    draft: Drafter, random: Random, name: str
+) -> None:
+    """A bare year gets a note whose option works, or a question."""
+    cars = {name: random.integers(1990, 2020, ROWS), "make": random.choice(list("abc"), ROWS)}
+    tables = {"cars": cars | {"km": random.random(ROWS), "y": random.random(ROWS)}}
+    project = draft(tables)
+    assert project.split.startswith("RandomSplit")
+    assert ("add --time year:" in project.said) == (name == "year")
+    assert draft(tables, time=name).split.startswith("TimeSplit")
+    if name == "year":
+        assert draft(tables, ask=lambda *_: "yes").split.startswith("TimeSplit")
+        with pytest.raises(BadInput, match="--time year"):
+            draft(tables, ahead=DAY)
+
+
+@pytest.mark.parametrize("option", ["yy", "yy,month", "month", "month,x", "year,y", "year,region"])
+def test_parts_that_make_no_time_are_refused(draft: Drafter, random: Random, option: str) -> None:
+    """The hint never reads them as seconds."""
+    times, columns = panel(random, "MS")
+    columns |= {"year": times.year, "yy": times.year % 100, "month": times.month}
+    with pytest.raises(BadInput) as error:
+        draft({"sales": columns}, time=option)
+    assert "--times" not in str(error.value)
+
+
+def test_a_linked_quarter_counts_once_it_has_ended(draft: Drafter, random: Random) -> None:
+    """Without its time, all quarters would be added up, including later ones."""
+    starts = pd.date_range("2023-01-01", periods=12, freq="QS", tz="UTC").repeat(30)
+    fees = {"reader_id": np.tile(np.arange(30), 12), "fee": random.random(360)}
+    fees |= {"year": starts.year, "quarter": starts.quarter}
+    main = loans(random, reader_id=random.integers(0, 30, ROWS))
+    project = draft({"loans": main, "fees": fees})
+    ends = pd.read_parquet(project.folder / "data" / "fees.parquet")["event_time_end"]
+    assert list(ends) == list(starts + pd.DateOffset(months=3))
+    assert check_prepare_script(project.folder) == {"fees"}
+
+
+@pytest.mark.parametrize(
+    ("table", "column"),
+    [
+        ("readers", "last_late_at"),
+        ("readers", "flagged_at"),
+        ("profiles", "latest_fine_at"),
+        ("profiles", "flagged_at"),
+    ],
+)
+def test_the_time_of_the_last_outcome_does_not_decide_what_is_known(
+    draft: Drafter, random: Random, table: str, column: str
+) -> None:
+    """After that time no outcome is true, so a row that appeared then would give it away."""
+    main = loans(random, reader_id=random.integers(1000, 1090, ROWS))
+    last = pd.DataFrame(main).query("y").groupby("reader_id")["lent_at"].max()
+    readers = {"reader_id": np.arange(1000, 1090), "segment": random.choice(list("abc"), 90)}
+    readers[column] = last.reindex(readers["reader_id"]).array + pd.Timedelta(days=2)
+    project = draft({"loans": main, table: readers})
+    assert f'event_time="{column}"' not in project.definitions
+    assert not project.reads(column)
+    assert column in project.said
+    assert project.reads("segment") == ((table, column) != ("profiles", "flagged_at"))
+
+
+def test_a_harmless_event_counts_from_its_time_on(draft: Drafter, random: Random) -> None:
+    """Its values did not exist before."""
+    surveys = {"reader_id": np.arange(1000, 1090), "score": random.random(90)}
+    surveys["answered_at"] = days(random.uniform(0, 240, 90))
+    main = loans(random, reader_id=random.integers(1000, 1090, ROWS))
+    assert "as of answered_at" in draft({"loans": main, "surveys": surveys}).said
+
+
+def test_rows_that_were_deleted_after_the_outcome_are_noticed(
+    draft: Drafter, random: Random
+) -> None:
+    """The lack of a row would give the outcome away."""
+    main = loans(random, loan_id=np.arange(ROWS) + 5000)
+    kept = main["loan_id"][~(main["y"] & (random.random(ROWS) < 0.4))]
+    project = draft({"loans": main, "terms": {"loan_id": kept, "fee": random.random(len(kept))}})
+    assert "rows that it lacks have one value of y" in project.said
+    assert not project.reads("fee")
+
+
+@pytest.mark.parametrize(
+    ("pattern", "note", "is_timed"),
+    [
+        ("sales_2025-0{n}.csv", "the period in file names", False),
+        ("sales/2025/0{n}/all.csv", "the period in file names", False),
+        ("sales/{region}.csv", "does not use file names", False),
+        ("sales/part-{n}.csv", "", False),
+        ("sales/region={region}/all.csv", "", False),
+        ("sales/period=2025-0{n}-28/sales_2025-0{n}.csv", "", True),
+    ],
+)
+def test_a_value_in_file_names_is_used_or_reported(
+    tmp_path: Path, random: Random, pattern: str, note: str, is_timed: bool
+) -> None:
+    """The folders that the notes suggest become columns."""
+    for n, region in enumerate(["north", "south", "east", "west"], 1):
+        path = tmp_path / "in" / pattern.format(n=n, region=region)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        pd.DataFrame({name: random.random(50) for name in "xy"}).to_csv(path, index=False)
+    said = "\n".join(draft_project(tmp_path / "p", "p", [tmp_path / "in"], "y", format=Format()))
+    assert note in said
+    assert ("file names" in said) == bool(note)
+    assert ("happens at period" in said) == is_timed

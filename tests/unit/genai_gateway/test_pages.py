@@ -1,0 +1,34 @@
+"""The examples of settings in the pages about the gateway are read as they stand."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import yaml
+
+from tests.support.paths import ROOT
+from tondo.genai_gateway.config import read_config
+from tondo.genai_gateway.prompts.template import read_template
+
+DOCS = ROOT / "docs"
+
+
+def blocks(page: str) -> list[Any]:
+    """The YAML of a page."""
+    text = (DOCS / page).read_text()
+    return [yaml.safe_load(b) for b in re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)]
+
+
+def test_the_examples_are_valid() -> None:
+    """Providers, models, policies with their steps, and a prompt that is filled from features."""
+    config, clouds, prompt = blocks("gateway.md")
+    versions = {provider.auth: provider.api_version for provider in read_config(clouds).providers}
+    assert versions == {"aws": "", "azure": "2024-10-21", "google": ""}
+    (policies,) = blocks("guardrails.md")
+    assert read_config({**config, "policies": policies["policies"], "replicas": 3}).replicas == 3
+    read = read_config({**config, **policies})
+    assert read.routes["assistant"].policy == "standard"
+    kinds = [step.kind for step in read.policies["standard"].steps]
+    assert kinds == ["secrets", "pii", "injection", "phrases", "topics"]
+    assert read_template("late", 1, prompt).features == {"orders": "buying:orders_30d"}

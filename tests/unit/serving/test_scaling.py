@@ -1,0 +1,102 @@
+"""How many replicas: by the work that comes, what was refused included, and with patience."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import cloudpickle
+import pytest
+
+from tests.support.serving.admission import Door
+from tests.support.serving.scaling import Scaled
+from tondo.features.durations import MILLISECOND, SECOND
+from tondo.serving.capacity import autoscaling as scaling
+from tondo.serving.capacity.autoscaling import ByBusyTime
+from tondo.serving.capacity.busy import BUSY, BusyShare, share
+from tondo.serving.errors import Overloaded
+from tondo.serving.models.desired import DesiredModel, DesiredState, save_state
+
+
+def test_load_adds_replicas_and_its_end_takes_them_away() -> None:
+    """Not at once, but after the delays; and never more or fewer than allowed."""
+    scaled = Scaled()
+    assert [scaled.after(1, 1.0), scaled.after(8, 1.0), scaled.after(2, 1.0)] == [1, 1, 2]
+    assert [scaled.after(5, 0.9, 0.9), scaled.after(10, 0.9, 0.9)] == [2, 3]
+    assert [scaled.after(1, 0.0, 0.0, 0.0), scaled.after(58, 0.0, 0.0, 0.0)] == [3, 3]
+    assert scaled.after(2, 0.0, 0.0, 0.0) == 1
+    scaled.after(1, 99.0)
+    assert scaled.after(10, 99.0) == 8
+
+
+def test_an_important_model_gets_a_second_replica_without_load() -> None:
+    """The replica is removed again some time after the model."""
+    scaled = Scaled()
+    assert [scaled.after(seconds, 0.0, important=1.0) for seconds in (1, 10, 600)] == [1, 2, 2]
+    assert [scaled.after(seconds, 0.0, 0.0) for seconds in (1, 58, 2)] == [2, 2, 1]
+
+
+def test_who_says_nothing_changes_nothing() -> None:
+    """As long as no replica has reported, there are as many as before."""
+    scaled = Scaled(replicas=3)
+    assert {scaled.after(100) for _ in range(5)} == {3}
+
+
+def test_a_controller_that_forgot_is_patient_as_well() -> None:
+    """What is there counts as what was wanted until now."""
+    scaled = Scaled(replicas=4)
+    assert [scaled.after(0, 0.1), scaled.after(59, 0.1), scaled.after(1, 0.1)] == [4, 4, 1]
+
+
+def test_the_policy_needs_nothing_of_ours() -> None:
+    """Serve's controller unpickles it, and may not find this platform's code."""
+    cloudpickle.register_pickle_by_value(scaling)
+    try:
+        sent = cloudpickle.dumps(ByBusyTime)
+    finally:
+        cloudpickle.unregister_pickle_by_value(scaling)
+    assert b"tondo.serving.capacity.busy" not in sent
+    assert b"features" not in sent
+
+
+def test_what_was_refused_is_work_as_well() -> None:
+    """A request that there was no time for counts with what such a request takes its model."""
+    door = Door()
+
+    async def works() -> None:
+        for cost, length in ((400, 100), (200, 100), *[(50 * MILLISECOND, 90_000)] * 200):
+            door.enter("m4", length).end(cost)
+        door.admission.shedding.close(0, door.clock.now())
+        for length, cost in ((100, 300), (90_000, 50 * MILLISECOND)):
+            before = BUSY.refused
+            with pytest.raises(Overloaded):
+                door.enter("m4", length)
+            assert BUSY.refused - before == pytest.approx(cost * 1_000, rel=0.01)
+
+    asyncio.run(works())
+
+
+def test_a_share_is_of_one_core() -> None:
+    """Waiting for a store is work of the loop; what else the process does takes its processor."""
+    second = SECOND * 1_000
+    nothing = (0, 0, 0, 0)
+    assert share(nothing, (second, second // 2, second // 4, 0)) == 0.5
+    assert share(nothing, (second, second // 4, second // 2, 0)) == 0.5
+    assert share(nothing, (second, second, 0, second)) == 2.0
+    assert share(nothing, nothing) == 0.0
+    moments = iter([nothing, (second, second, 0, 0), (2 * second, second, 0, 0)])
+    busy = BusyShare(lambda: next(moments))
+    assert [busy(), busy()] == [1.0, 0.0], "since it was asked last"
+
+
+def test_a_replica_hears_of_what_was_pushed_while_it_started(replica: Any, tmp_path: Path) -> None:
+    """Nobody told it, but it lies in the file; what is older or the same changes nothing."""
+    made = replica.replica
+    state = DesiredState((DesiredModel("later", 1, "/p", "d1"),), (), 99)
+    save_state(made.state_file, state)
+    made.catch_up()
+    assert made.slots.desired == state
+    save_state(made.state_file, DesiredState((), (), 98))
+    made.catch_up()
+    assert made.slots.desired == state
