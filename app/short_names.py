@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from types import CodeType, ModuleType
 
 PACKAGES = frozenset({"actors", "app", "features", "genai_gateway", "serving", "training"})
+_MOVED = {"app.bench": "examples.bench", "app.demo": "examples.demo"}
+"""Packages that a release offered under another name, with or without ``tondo.``."""
 _ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 
 
@@ -30,7 +32,7 @@ def install() -> None:
     sys.meta_path.insert(0, _ShortNames())
     for name, module in list(sys.modules.items()):
         if name.partition(".")[0] in PACKAGES and _is_ours(module):
-            sys.modules[name] = importlib.import_module(f"tondo.{name}")
+            sys.modules[name] = importlib.import_module(_full_name(name))
 
 
 class _ShortNames:
@@ -41,7 +43,7 @@ class _ShortNames:
     ) -> ModuleSpec | None:
         """The user's own package of that name if there is one, else ours."""
         package = name.partition(".")[0]
-        if package not in PACKAGES:
+        if package not in PACKAGES and (package != "tondo" or _full_name(name) == name):
             return None
         if name == package:
             theirs = self._of_the_user(name)
@@ -51,7 +53,7 @@ class _ShortNames:
             return None
         from importlib.util import find_spec, spec_from_loader
 
-        spec = find_spec(f"tondo.{name}")
+        spec = find_spec(_full_name(name))
         return spec_from_loader(name, self) if spec else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> ModuleType | None:
@@ -60,15 +62,15 @@ class _ShortNames:
 
     def exec_module(self, module: ModuleType) -> None:
         """Puts the module of the full name in the place of the new one."""
-        sys.modules[module.__name__] = importlib.import_module(f"tondo.{module.__name__}")
+        sys.modules[module.__name__] = importlib.import_module(_full_name(module.__name__))
 
     def get_code(self, name: str) -> CodeType | None:
         """For ``python -m``."""
         from importlib.util import find_spec
 
-        spec = find_spec(f"tondo.{name}")
+        spec = find_spec(_full_name(name))
         loader = spec.loader if spec else None
-        code: CodeType | None = loader.get_code(f"tondo.{name}") if loader else None  # type: ignore[attr-defined]
+        code: CodeType | None = loader.get_code(_full_name(name)) if loader else None  # type: ignore[attr-defined]
         return code
 
     def _of_the_user(self, name: str) -> ModuleSpec | None:
@@ -78,6 +80,15 @@ class _ShortNames:
             if spec is not None and (spec.origin or _has_code(spec.submodule_search_locations)):
                 return spec
         return None
+
+
+def _full_name(name: str) -> str:
+    """The name that one of our modules has today."""
+    short = name.removeprefix("tondo.")
+    for old, new in _MOVED.items():
+        if f"{short}.".startswith(f"{old}."):
+            return f"tondo.{new}{short.removeprefix(old)}"
+    return name if name == "tondo" else f"tondo.{short}"
 
 
 def _has_code(folders: Sequence[str] | None) -> bool:

@@ -56,3 +56,10 @@ def test_a_predictor_loads_a_model_by_either_keyword(keyword: str) -> None:
     predictor = Predictor(Mock(now=lambda: 0), Mock(), Mock(), cache)
     asyncio.run(predictor.having(**{keyword: model}))
     cache.loaded.assert_awaited_once_with(model)
+
+
+@pytest.mark.parametrize("prefix", ["", "tondo."])
+@pytest.mark.parametrize("name", ["demo", "bench.gateway"])
+def test_a_moved_module_is_the_same_under_its_old_name(prefix: str, name: str) -> None:
+    current = importlib.import_module(f"tondo.examples.{name}")
+    assert importlib.import_module(f"{prefix}app.{name}") is current
