@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from tests.servers.storage import StorageServer
     from tondo.training.gallery.database import Database
 
-pytest_plugins = ["tests.suites.plugin"]
+pytest_plugins = ["tests.suites.plugin", "tests.support.result_types"]
 pytest.register_assert_rewrite("tests.support")
 
 ROOT = Path(__file__).resolve().parent.parent

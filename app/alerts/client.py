@@ -6,11 +6,15 @@ from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, length_text
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, Result
+from tondo.app.client.results import Listing, as_result
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.alerts import operations
+    from tondo.app.alerts.results import (
+        ListedAlert,
+        SilencedResource,
+    )
 else:
     operations = lazy_module("tondo.app.alerts.operations")
 
@@ -18,14 +22,14 @@ else:
 class AlertMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for alerts."""
 
-    def alerts(self) -> Listing:
+    def alerts(self) -> Listing[ListedAlert]:
         """The alerts of the last 30 days, the latest first."""
         return Listing(self._do(operations.alerts))
 
-    def silence(self, resource: str, length: Length, reason: str = "") -> Result:
+    def silence(self, resource: str, length: Length, reason: str = "") -> SilencedResource:
         """Delivers no alerts of ``Kind/name`` for a time such as ``2h``; ``0s`` ends that."""
         request = {"resource": resource, "for": length_text(length), "reason": reason}
-        return Result(self._do(operations.silence, request=request))
+        return as_result(self._do(operations.silence, request=request))
 
     def test_alerts(self) -> None:
         """Sends a test alert to all receivers."""

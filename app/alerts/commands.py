@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import usage
-from tondo.app.terminal.output import Output, OutputOption, brief, say, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, brief, say, show_list
+
+if TYPE_CHECKING:
+    from tondo.app.alerts.results import (
+        ListedAlert,
+    )
+
 
 app = typer.Typer(help="See, silence and test alerts.", no_args_is_help=True)
 
@@ -16,7 +22,7 @@ app = typer.Typer(help="See, silence and test alerts.", no_args_is_help=True)
 @app.command("list")
 def list_command(output: OutputOption = Output.table) -> None:
     """List the alerts of the last 30 days, latest first."""
-    columns: dict[str, Any] = {
+    columns: Columns[ListedAlert] = {
         "SINCE": lambda row: brief(row["since"]),
         "ENDED": lambda row: brief(row["ended"]),
         "RESOURCE": lambda row: row["resource"],

@@ -8,6 +8,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.alerts.results import AlertTestResult, ListedAlert, SilencedResource
 from tondo.app.alerts.service.alerting import list_alerts, silence_alerts
 from tondo.app.alerts.service.delivery import send_test
 from tondo.app.alerts.service.owners import former_projects
@@ -16,7 +17,7 @@ from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.platform_parts import PARTS
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
+from tondo.app.operations.permissions import of_caller, refuse_without, seen
 from tondo.app.operations.subjects import home_of, homes_in
 from tondo.app.times import read_length
 
@@ -32,14 +33,14 @@ class Silence(BaseModel):
 
 
 @operation("POST", "/alerts/test", Role.OPERATOR, noted="Platform")
-def test_alerts(platform: Platform) -> Data:
+def test_alerts(platform: Platform) -> AlertTestResult:
     """Sends an alert and its end to all receivers now, to see whether they arrive."""
     send_test(platform)
     return {"sent": True}
 
 
 @operation("GET", "/alerts", Role.VIEWER, Scope.CHOSEN)
-def alerts(platform: Platform, who: Identity) -> list[Data]:
+def alerts(platform: Platform, who: Identity) -> list[ListedAlert]:
     """The alerts of the last 30 days, the latest first."""
     home, recorded = homes_in(platform), list_alerts(platform)
 
@@ -49,7 +50,7 @@ def alerts(platform: Platform, who: Identity) -> list[Data]:
     with platform.catalog() as catalog:
         former = {row["id"]: former_projects(catalog, row) for row in recorded}
 
-    def projects(row: Data) -> list[str]:
+    def projects(row: ListedAlert) -> list[str]:
         return former.get(row["id"]) or [home(row["resource"])]
 
     rows = [
@@ -61,7 +62,7 @@ def alerts(platform: Platform, who: Identity) -> list[Data]:
 
 
 @operation("POST", "/silences", Role.OWNER, Scope.CHOSEN)
-def silence(platform: Platform, who: Identity, request: Silence) -> Data:
+def silence(platform: Platform, who: Identity, request: Silence) -> SilencedResource:
     """Delivers no alerts of a resource, or of a part of the platform, for a time."""
     address = request.resource
     if address in PARTS:

@@ -15,7 +15,7 @@ from tondo.app.operations.permissions import Data
 routes = Routes("Administration")
 
 
-@routes.get("/sign-on")
+@routes.add_public("/sign-on")
 def sign_on(platform: Installed) -> Data:
     """What ``tondo login`` needs to know; open to everybody."""
     return dict(sign_on_info(platform.settings.sign_on))

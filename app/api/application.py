@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
+from functools import cached_property
 from importlib.metadata import version
+from typing import Any
 
 from fastapi import FastAPI
 from fastapi.exceptions import RequestValidationError
@@ -18,6 +20,7 @@ from tondo.app.api.console import actions, observation_pages, pages
 from tondo.app.api.console.rendering import HOME
 from tondo.app.api.console.sessions import Sessions
 from tondo.app.api.entrance import Entrance
+from tondo.app.api.openapi import with_result_schemas
 from tondo.app.api.problems import PREFIX, refused
 from tondo.app.api.recent_metrics import RecentMetrics
 from tondo.app.api.refusals import Refusals
@@ -58,6 +61,8 @@ GROUPS = (
     agent_routes,
 )
 """All routes, in the order of the OpenAPI document."""
+_V1 = f"{PREFIX}/v1"
+_MOUNTS = (*((_V1, group) for group in GROUPS), (PREFIX, ray_jobs.routes))
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +84,27 @@ class OpenPlatform(Platform):
             yield catalog
 
 
+class _ControlApi(FastAPI):
+    """Builds the schemas of results only when they are requested, which keeps its start fast."""
+
+    def openapi(self) -> dict[str, Any]:
+        return self._document
+
+    @cached_property
+    def _document(self) -> dict[str, Any]:
+        responses = {
+            (method, prefix + path): result
+            for prefix, group in _MOUNTS
+            for (method, path), result in group.results.items()
+        }
+        work_results = {
+            (each.method, _V1 + each.path): each.signature.return_annotation
+            for _, each in all_operations()
+            if each.takes_long
+        }
+        return with_result_schemas(super().openapi(), responses, work_results)
+
+
 @asynccontextmanager
 async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
     yield
@@ -88,7 +114,7 @@ async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
 def build_app(platform: Platform) -> FastAPI:
     """The application for one installation."""
     platform = OpenPlatform(platform.settings, platform.clock)
-    app = FastAPI(
+    app = _ControlApi(
         title="Tondo",
         version=version("tondo"),
         description="The control API: features, models, deployments and who may change them.",
@@ -98,9 +124,8 @@ def build_app(platform: Platform) -> FastAPI:
         lifespan=_lifespan,
     )
     app.state.platform = platform
-    for group in GROUPS:
-        app.include_router(group, prefix=f"{PREFIX}/v1")
-    app.include_router(ray_jobs.routes, prefix=PREFIX)
+    for prefix, group in _MOUNTS:
+        app.include_router(group, prefix=prefix)
     for kind in (TondoError, RequestValidationError, HTTPException, Exception):
         app.add_exception_handler(kind, refused)
     for part in (pages, observation_pages, actions):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tondo.app.operations.declaring import Operation, operations_in
+from tondo.app.operations.declaring import AnyOperation, operations_in
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +57,7 @@ _OVERRIDES = {
 """Operations that were released in a different area than the rest of their module."""
 
 
-def all_operations() -> list[tuple[Area, Operation]]:
+def all_operations() -> list[tuple[Area, AnyOperation]]:
     """Every operation, with its area."""
     return [
         (_OVERRIDES.get(f"{operation.method} {operation.path}", area), operation)

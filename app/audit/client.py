@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.arguments import Length, since_text
 from tondo.app.client.calls import Calls
@@ -19,13 +19,15 @@ else:
 class AuditMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for the audit log."""
 
-    def audit(self, of: str = "", actor: str = "", since: datetime | Length = "") -> Listing:
+    def audit(
+        self, of: str = "", actor: str = "", since: datetime | Length = ""
+    ) -> Listing[dict[str, Any]]:
         """Who changed which resource or model version; ``since`` is a time, or ``7d`` for a week.
 
         ``of`` is a kind, ``Kind/name``, a model family, ``family:version`` or ``family@alias``.
         """
         return Listing(self._do(operations.audit, of=of, actor=actor, since=since_text(since)))
 
-    def verify_audit(self) -> Listing:
+    def verify_audit(self) -> Listing[dict[str, Any]]:
         """Checks every audit log; ``problem`` is empty if one is intact."""
         return Listing(self._do(operations.verify_audit))

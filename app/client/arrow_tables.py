@@ -27,7 +27,7 @@ from tondo.features.reading.files import omission_remarks
 from tondo.features.reading.names import plain
 
 if TYPE_CHECKING:
-    from tondo.app.operations.declaring import Operation
+    from tondo.app.operations.declaring import AnyOperation
 
 
 def arrow_table(rows: Any) -> pa.Table:
@@ -61,7 +61,7 @@ def files_of(rows: Any, home: Path) -> Iterator[list[Path]]:
 
 @contextmanager
 def files_in(
-    operation: Operation, files: Mapping[str, Any], home: Path
+    operation: AnyOperation, files: Mapping[str, Any], home: Path
 ) -> Iterator[dict[str, str | list[str]]]:
     """The paths of the files that an operation gets, by the fields of its request.
 

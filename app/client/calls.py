@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import FunctionType
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from tondo.app.client.results import Result
 from tondo.features.system.boundary import boundary
@@ -17,6 +17,8 @@ from tondo.features.system.progress import Advance, no_progress
 if TYPE_CHECKING:
     from tondo.app.operations.declaring import Operation
     from tondo.features.definitions.views import FeatureView
+
+R = TypeVar("R")
 
 
 def with_warnings(plan: Mapping[str, Any], warnings: Sequence[str]) -> dict[str, Any]:
@@ -34,27 +36,27 @@ class Calls(ABC):
                 setattr(cls, name, boundary(method))
 
     @abstractmethod
-    def _do(self, operation: Operation, **arguments: Any) -> Any:
+    def _do(self, operation: Operation[..., R], **arguments: Any) -> R:
         """Runs an operation; its body may be given as a dictionary."""
 
-    def _look(self, operation: Operation, **arguments: Any) -> Any:
+    def _look(self, operation: Operation[..., R], **arguments: Any) -> R:
         """Runs one that only reads, and waits for an installation that restarts."""
         return self._do(operation, **arguments)
 
     @abstractmethod
-    def _begin(self, operation: Operation, **arguments: Any) -> Any:
+    def _begin(self, operation: Operation[..., Any], **arguments: Any) -> Any:
         """The same, but begins one that takes long, and returns the id of its ``work``."""
 
     @abstractmethod
     def _work(
         self,
-        operation: Operation,
+        operation: Operation[..., R],
         title: str,
         *,
         files: Mapping[str, Any] | None = None,
         out: str | Path = "",
         **arguments: Any,
-    ) -> Any:
+    ) -> R:
         """Runs one that may take minutes, and shows its progress under a title.
 
         ``files`` are fields of its request with tables in memory or paths, and ``out`` is the file

@@ -25,7 +25,7 @@ from tondo.features.values.frozen import ByValue
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
-    from tondo.app.operations.declaring import Operation
+    from tondo.app.operations.declaring import AnyOperation
     from tondo.app.runs.service.request import RunRequest
     from tondo.features.definitions.views import FeatureView
     from tondo.features.offline.training_set import TrainingSet
@@ -119,13 +119,13 @@ class Store(Installation):
 
     # Shared
 
-    def _do(self, operation: Operation, **arguments: Any) -> Any:
+    def _do(self, operation: AnyOperation, **arguments: Any) -> Any:
         for value in arguments.values():
             if isinstance(value, ByValue) and (name := getattr(value, "name", "")):
                 raise BadInput(f"expected a name, not a {type(value).__name__}", f"Pass {name!r}.")
         return operation.call(self._platform, self._identity, **arguments)
 
-    def _begin(self, operation: Operation, **arguments: Any) -> Any:
+    def _begin(self, operation: AnyOperation, **arguments: Any) -> Any:
         from tondo.app.operations.worker import begin
 
         platform, who = self._platform, self._identity
@@ -133,7 +133,7 @@ class Store(Installation):
 
     def _work(
         self,
-        operation: Operation,
+        operation: AnyOperation,
         title: str,
         *,
         files: Mapping[str, Any] | None = None,

@@ -26,7 +26,7 @@ from tondo.app.client.results import Result
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.current_project import project_here
 from tondo.app.models.service.batch_predictions import is_lake_table
-from tondo.app.operations.declaring import ROWS, Operation, Page
+from tondo.app.operations.declaring import ROWS, AnyOperation, Page
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.sending import packed
 from tondo.app.runs.service.request import job_of
@@ -77,7 +77,7 @@ class Remote(Installation):
     def __repr__(self) -> str:
         return f"tondo.connect({self._connection.url!r})"
 
-    def _do(self, operation: Operation, **arguments: Any) -> Any:
+    def _do(self, operation: AnyOperation, **arguments: Any) -> Any:
         method, path, body, query = operation.request(**arguments)
         if operation.signature.return_annotation is Page:
             return self._connection.page(path, **query)
@@ -87,7 +87,7 @@ class Remote(Installation):
 
     def _work(
         self,
-        operation: Operation,
+        operation: AnyOperation,
         title: str,
         *,
         files: Mapping[str, Any] | None = None,
@@ -115,7 +115,7 @@ class Remote(Installation):
         return {**result, "out": str(out)} if "out" in result else result
 
     @contextmanager
-    def _sent(self, operation: Operation, files: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+    def _sent(self, operation: AnyOperation, files: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
         """Sends files, tables in memory and the folders of projects; yields their ids there."""
         with ExitStack() as stack:
             folder = files.get("code")
@@ -133,7 +133,7 @@ class Remote(Installation):
         ]
         return views_in(known) + lent_views(known)
 
-    def _look(self, operation: Operation, **arguments: Any) -> Any:
+    def _look(self, operation: AnyOperation, **arguments: Any) -> Any:
         _, path, _, query = operation.request(**arguments)
         return self._connection.look(path, **query)
 

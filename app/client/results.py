@@ -6,12 +6,14 @@ import logging
 from collections.abc import Iterable, Mapping
 from contextvars import ContextVar
 from html import escape
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from tondo.app.terminal.output import aligned, as_yaml, cell, plain
 
 if TYPE_CHECKING:
     import pyarrow as pa
+
+Row = TypeVar("Row", bound=Mapping[str, Any])
 
 _log = logging.getLogger("tondo")
 has_notes: ContextVar[bool] = ContextVar("tondo_notes", default=False)
@@ -40,7 +42,12 @@ class Result(dict[str, Any]):
         return f"<table>{rows}</table>"
 
 
-class Listing(list[dict[str, Any]]):
+def as_result(data: Row) -> Row:
+    """Wraps data in a ``Result``, while editors and type checkers still see its keys."""
+    return cast(Row, Result(data))
+
+
+class Listing(list[Row]):
     """Rows of data, which pandas, Polars and DuckDB read as a table."""
 
     def to_arrow(self) -> pa.Table:

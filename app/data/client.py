@@ -185,7 +185,7 @@ class DataMethods(Calls):
             self._work(feature_operations.compute_statistics, title, view=view, request=request)
         )
 
-    def snapshot(self) -> Listing:
+    def snapshot(self) -> Listing[dict[str, Any]]:
         """Saves the features of tier 1 models, for outages of the online store."""
         return Listing(self._work(feature_operations.take_snapshot, "snapshot"))
 
@@ -214,7 +214,7 @@ class DataMethods(Calls):
         """The views of a service that are not in the online store."""
         return list(self._do(feature_operations.offline_views, service=service))
 
-    def sets(self) -> Listing:
+    def sets(self) -> Listing[dict[str, Any]]:
         """Every training set, newest first."""
         return Listing(self._do(join_operations.list_sets))
 
@@ -256,22 +256,22 @@ class DataMethods(Calls):
         """
         return Result(self._work(join_operations.rebuild_set, "rebuild", out=out, id=id))
 
-    def tables(self) -> Listing:
+    def tables(self) -> Listing[dict[str, Any]]:
         """The tables of the lake, with their sizes and snapshots."""
         return Listing(self._do(lake_operations.list_tables))
 
-    def table_history(self, table: str) -> Listing:
+    def table_history(self, table: str) -> Listing[dict[str, Any]]:
         """The snapshots of a table, the newest first."""
         return Listing(self._do(lake_operations.table_history, table=table))
 
     def maintain(
         self, table: str | None = None, *, dry_run: bool = False, project: str | Path | None = None
-    ) -> Listing:
+    ) -> Listing[dict[str, Any]]:
         """Merges small files of one or all tables, and expires old snapshots."""
         request = {"table": table, "dryRun": dry_run, "definitions": self._definitions(project)}
         return Listing(self._work(lake_operations.maintain, "maintain", request=request))
 
-    def publish(self) -> Listing:
+    def publish(self) -> Listing[dict[str, Any]]:
         """Updates the tables in the company's catalog; each that cannot be has a ``problem``."""
         return Listing(self._work(lake_operations.publish, "publish"))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.arguments import Length, length_text
 from tondo.app.client.calls import Calls
@@ -20,7 +20,7 @@ else:
 class DiagnosticMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for the platform's status, logs and SLOs."""
 
-    def status(self) -> Listing:
+    def status(self) -> Listing[dict[str, Any]]:
         """What should run, what runs, and why they differ."""
         return Listing(self._do(status_operations.status))
 
@@ -28,15 +28,15 @@ class DiagnosticMethods(Calls):
         """What needs attention, service levels, traffic and stream lag."""
         return Result(self._do(overview_operations.home))
 
-    def doctor(self) -> Listing:
+    def doctor(self) -> Listing[dict[str, Any]]:
         """Checks the installation and suggests fixes."""
         return Listing(self._do(status_operations.doctor))
 
-    def slo(self, project: str = "") -> Listing:
+    def slo(self, project: str = "") -> Listing[dict[str, Any]]:
         """What each deployment promises, what was measured, and the error budget left."""
         return Listing(self._do(overview_operations.slo, project=project))
 
-    def logs(self, request_id: str = "", since: Length = "1d") -> Listing:
+    def logs(self, request_id: str = "", since: Length = "1d") -> Listing[dict[str, Any]]:
         """What all processes have logged, the oldest first, or all that is known of a request."""
         return Listing(
             self._do(status_operations.read_logs, request=request_id, since=length_text(since))

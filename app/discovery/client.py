@@ -20,7 +20,7 @@ _PAGE = 10_000
 class DiscoveryMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for finding and describing features."""
 
-    def features(self, text: str = "") -> Listing:
+    def features(self, text: str = "") -> Listing[dict[str, Any]]:
         """Every feature, or those that match all the words of ``text``."""
         return Listing(self.search_features(text, limit=None)["features"])
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.arguments import Length, length_text
 from tondo.app.client.calls import Calls
@@ -20,7 +20,7 @@ else:
 class KeyMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for API keys."""
 
-    def keys(self) -> Listing:
+    def keys(self) -> Listing[dict[str, Any]]:
         """The active API keys, without their texts."""
         return Listing(self._do(operations.list_keys))
 

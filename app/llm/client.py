@@ -20,15 +20,15 @@ else:
 class LlmMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for the GenAI Gateway."""
 
-    def llm_models(self) -> Listing:
+    def llm_models(self) -> Listing[dict[str, Any]]:
         """The gateway's models with their targets and policies."""
         return Listing(self._do(operations.list_models))
 
-    def llm_spend(self, unlimited: bool = False) -> Listing:
+    def llm_spend(self, unlimited: bool = False) -> Listing[dict[str, Any]]:
         """What each account with a limit has spent, or also ``unlimited`` ones."""
         return Listing(self._do(operations.spend, unlimited=unlimited))
 
-    def llm_costs(self, by: str = "project,model", days: int = 30) -> Listing:
+    def llm_costs(self, by: str = "project,model", days: int = 30) -> Listing[dict[str, Any]]:
         """Requests, tokens and cost of the last ``days``, by some of these, separated by commas.
 
         They are day, project, key, user, model, and served, which is the provider's model.
@@ -37,7 +37,7 @@ class LlmMethods(Calls):
             raise BadInput("days= takes a number, not a duration", "Write, for example, days=30.")
         return Listing(self._do(operations.costs, by=by, days=days))
 
-    def llm_keys(self) -> Listing:
+    def llm_keys(self) -> Listing[dict[str, Any]]:
         """The gateway's keys, without their texts."""
         return Listing(self._do(operations.list_llm_keys))
 
@@ -49,7 +49,7 @@ class LlmMethods(Calls):
         """Revokes a key of the gateway, which takes effect within a second."""
         self._do(operations.revoke_llm_key, key=name)
 
-    def prompts(self) -> Listing:
+    def prompts(self) -> Listing[dict[str, Any]]:
         """The stored prompts with their newest version and its last score."""
         return Listing(self._do(operations.list_prompts))
 

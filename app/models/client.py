@@ -33,13 +33,13 @@ else:
 class ModelMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for model versions."""
 
-    def models(self, family: str | None = None) -> Listing:
+    def models(self, family: str | None = None) -> Listing[dict[str, Any]]:
         """Every model version, or those of a family."""
         return Listing(self._do(operations.versions, family=family or ""))
 
     def search_models(
         self, *conditions: str, sort: str = "", limit: int = 50, after: str = ""
-    ) -> Listing:
+    ) -> Listing[dict[str, Any]]:
         """The versions for which all conditions hold, such as ``auc>0.7`` or ``team=eta``.
 
         The newest come first, or the best by the metric ``sort``. ``after`` is the last version of
@@ -52,7 +52,7 @@ class ModelMethods(Calls):
         """Everything about ``FAMILY[:VERSION|@ALIAS]``, by default the champion or the newest."""
         return Result(self._do(operations.show, reference=reference))
 
-    def compare_models(self, reference: str, other: str) -> Listing:
+    def compare_models(self, reference: str, other: str) -> Listing[dict[str, Any]]:
         """The metrics of two versions side by side."""
         return Listing(self._do(operations.compare, reference=reference, other=other))
 
@@ -87,7 +87,7 @@ class ModelMethods(Calls):
             self._do(operations.promote, family=version["family"], alias=alias, request=request)
         )
 
-    def aliases(self, family: str, at: str = "") -> Listing:
+    def aliases(self, family: str, at: str = "") -> Listing[dict[str, Any]]:
         """How the aliases of a family moved, or where each pointed ``at`` a time."""
         return Listing(self._do(operations.aliases, family=family, at=at))
 

@@ -38,7 +38,7 @@ Reference = Annotated[
     str, typer.Argument(metavar="FAMILY[:VERSION|@ALIAS]", help="A version of a family.")
 ]
 
-_COLUMNS: Columns = {
+_COLUMNS: Columns[Any] = {
     **fields("family", "version", "aliases"),
     "METRIC": lambda row: row["primaryMetric"],
     "VALUE": lambda row: row["primary"],
@@ -110,13 +110,13 @@ def health(
     show_list(rows, columns, output, none=_NONE)
 
 
-_FINDINGS: Columns = {
+_FINDINGS: Columns[Any] = {
     "ABOUT": lambda row: row["about"],
     "GOOD": lambda row: "yes" if row["good"] else "NO",
     "": lambda row: row["what"],
     "TO DO": lambda row: "" if row["good"] else row["hint"],
 }
-_HEALTH: Columns = {
+_HEALTH: Columns[Any] = {
     "MODEL": lambda row: row["model"],
     "HEALTH": lambda row: f"{row['health']:.0%}",
     "LACKS": lambda row: ", ".join(each["about"] for each in row["findings"] if not each["good"]),
@@ -263,7 +263,7 @@ def prune(
     """
     with progress("find old versions"):
         data = here().prune_models(keep=keep, older_than=older_than, dry_run=True)
-    columns: Columns = {
+    columns: Columns[Any] = {
         "OLD VERSION": lambda row: row["version"],
         "CREATED": lambda row: brief(row["createdAt"]),
         "MB": lambda row: f"{row['bytes'] / 1e6:,.1f}",
@@ -452,7 +452,7 @@ def predict(
     show_one(done, output, lambda: text)
 
 
-def _columns(rows: Sequence[Mapping[str, Any]]) -> Columns:
+def _columns(rows: Sequence[Mapping[str, Any]]) -> Columns[Any]:
     """The columns of a list of versions; that of pruned ones only if there are some."""
     pruned = {"PRUNED": lambda row: brief(row["prunedAt"])}
     return {**_COLUMNS, **(pruned if any(row["prunedAt"] for row in rows) else {})}

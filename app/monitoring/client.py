@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.arguments import Length, Moment, length_text, time_text
 from tondo.app.client.calls import Calls
@@ -46,6 +46,6 @@ class MonitoringMethods(Calls):
         title = f"quality {family}"
         return Result(self._work(operations.quality, title, family=family, request=request))
 
-    def model_health(self, family: str = "") -> Listing:
+    def model_health(self, family: str = "") -> Listing[dict[str, Any]]:
         """How well models are maintained: the findings on each champion, the worst first."""
         return Listing(self._do(operations.health, family=family))

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from functools import cached_property
 from importlib import import_module
-from typing import Any, NewType, TypeVar
+from typing import Any, Generic, NewType, ParamSpec, TypeVar
 from urllib.parse import quote
 
 from pydantic import BaseModel, Field, ValidationError
@@ -41,6 +41,8 @@ interface: ContextVar[str] = ContextVar("tondo_interface", default="")
 _API = "/api/v1"
 NewFile = NewType("NewFile", str)
 """The path of a file that an operation makes. Over HTTP, it can be fetched afterwards."""
+P = ParamSpec("P")
+R = TypeVar("R", covariant=True)
 Body = TypeVar("Body", bound=BaseModel)
 Page = NewType("Page", str)
 """HTML."""
@@ -73,13 +75,13 @@ class Scope(Enum):
 
 
 @dataclass(frozen=True)
-class Operation:
+class Operation(Generic[P, R]):
     """A function that the API has at a path, with the role that it needs there.
 
     ``noted`` is the kind of what it changes, if that leaves no other entry in the audit.
     """
 
-    function: Callable[..., Any]
+    function: Callable[P, R]
     method: str
     path: str
     role: Role
@@ -87,7 +89,7 @@ class Operation:
     changes: bool
     noted: str
 
-    def __call__(self, *arguments: Any, **named: Any) -> Any:
+    def __call__(self, *arguments: P.args, **named: P.kwargs) -> R:
         if not self.changes:
             return self.function(*arguments, **named)
         bound = self.signature.bind(*arguments, **named).arguments
@@ -136,7 +138,7 @@ class Operation:
         parts = self.signature.parameters.items()
         return {name: part for name, part in parts if part.annotation not in known}
 
-    def call(self, platform: Platform, who: Identity, **arguments: Any) -> Any:
+    def call(self, platform: Platform, who: Identity, **arguments: Any) -> R:
         """Runs it here, with the names that the caller means. Raises BadInput for a bad body."""
         return self.run(platform, who, **self.named(platform, who, **arguments))
 
@@ -148,7 +150,7 @@ class Operation:
             read = {name: checked(kind, arguments[name]) for name, kind in bodies.items()}
         return {**arguments, **named, **read}
 
-    def run(self, platform: Platform, who: Identity, **arguments: Any) -> Any:
+    def run(self, platform: Platform, who: Identity, **arguments: Any) -> R:
         """Runs it here with named arguments."""
         about: dict[Any, Any] = {Platform: replace(platform, project=STORED), Identity: who}
         for name, part in self.signature.parameters.items():
@@ -192,13 +194,14 @@ class Operation:
                 self._record_refusal(platform, arguments, error)
             raise
 
-    def _recorded(self, platform: Platform, who: Identity, arguments: Mapping[str, Any]) -> Any:
+    def _recorded(self, platform: Platform, who: Identity, arguments: Mapping[str, Any]) -> R:
+        function: Callable[..., R] = self.function
         if not self.is_always_recorded:
             with self.errors_on_record(platform, who, arguments):
-                return self.function(**arguments)
+                return function(**arguments)
         entry = self._entry(platform, who, arguments)
         with on_record(platform, *entry) as attempt, self._hiding(who):
-            result = self.function(**arguments)
+            result = function(**arguments)
             attempt.outcome, attempt.reason = outcome_in(self.name, _body(arguments), result)
         return result
 
@@ -228,6 +231,9 @@ class Operation:
 
     def _in_path(self, arguments: Mapping[str, Any]) -> dict[str, str]:
         return {name: str(each) for name, each in arguments.items() if f"{{{name}}}" in self.path}
+
+
+AnyOperation = Operation[..., Any]
 
 
 def _body(arguments: Mapping[str, Any]) -> BaseModel | None:
@@ -296,13 +302,13 @@ def operation(
     *,
     changes: bool | None = None,
     noted: str = "",
-) -> Callable[[Callable[..., Any]], Operation]:
+) -> Callable[[Callable[P, R]], Operation[P, R]]:
     """Declares an operation; see ``Operation``. By default, only those with GET change nothing."""
     does = method != "GET" if changes is None else changes
     return lambda function: Operation(function, method, path, role, scope, does, noted)
 
 
-def operations_in(module_name: str) -> list[Operation]:
+def operations_in(module_name: str) -> list[AnyOperation]:
     """The operations that a module declares, or all modules of a package."""
     module = import_module(module_name)
     if hasattr(module, "__path__"):

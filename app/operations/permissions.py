@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any
+from typing import Any, TypeVar
 
 from tondo.app.access.roles import EVERYWHERE, KEY, Identity, Role
 from tondo.app.catalog.specs import DeploymentSpec
@@ -17,6 +17,7 @@ from tondo.app.operations.subjects import families_in, projects_of, subject_of
 from tondo.serving.errors import Forbidden
 
 Data = dict[str, Any]
+Row = TypeVar("Row")
 ANY_PROJECT = "any project"
 _CHECK_NAME = "Check the name, and that you have access to its project."
 _SUGGESTIONS = re.compile(r"\s*(Did you mean .*\?|Known (?!fields of )[\w ,]*: .*\.)")
@@ -116,7 +117,7 @@ def without_names(text: str) -> str:
     return _SUGGESTIONS.sub("", text)
 
 
-def visible(rows: Iterable[Data], identity: Identity, project: Callable[[Data], str]) -> list[Data]:
+def visible(rows: Iterable[Row], identity: Identity, project: Callable[[Row], str]) -> list[Row]:
     """The rows of projects that a caller may see."""
     return [row for row in rows if identity.may(Role.VIEWER, project(row))]
 

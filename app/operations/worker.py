@@ -27,14 +27,14 @@ from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
 from tondo.app.installation.jobs.submitters import submitter_for, variables_for
 from tondo.app.installation.jobs.work import REQUEST, Desk, file_place
-from tondo.app.operations.declaring import ROWS, NewFile, Operation, checked, is_body, sent_files
+from tondo.app.operations.declaring import ROWS, AnyOperation, NewFile, checked, is_body, sent_files
 from tondo.features.system.progress import Advance
 
 _PAUSE_S = 0.2
 """Progress is written no more often."""
 
 
-def begin(platform: Platform, who: Identity, operation: Operation, **arguments: Any) -> Any:
+def begin(platform: Platform, who: Identity, operation: AnyOperation, **arguments: Any) -> Any:
     """Runs an operation, or starts one that takes long and returns the id of its ``work``.
 
     Files are named by the ids under which the caller has sent them.
@@ -90,7 +90,7 @@ def main(folder: Path) -> int:
 def _answer(
     folder: Path, module: str, operation: str, arguments: dict[str, Any], who: Mapping[str, Any]
 ) -> Any:
-    wanted: Operation = getattr(import_module(module), operation)
+    wanted: AnyOperation = getattr(import_module(module), operation)
     roles = {name: Role(role) for name, role in who["roles"].items()}
     identity = Identity(who["name"], roles, who["project"])
     caller.set(identity)

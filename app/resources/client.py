@@ -21,7 +21,7 @@ _PAGE = 10_000
 class ResourceMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for applied resources."""
 
-    def resources(self, kind: str) -> Listing:
+    def resources(self, kind: str) -> Listing[dict[str, Any]]:
         """The resources of a kind in their YAML form, with their status."""
         rows: list[dict[str, Any]] = []
         while True:

@@ -53,7 +53,7 @@ def get(
     show_list(documents, columns, output, none=f"There is no {exact}. Apply one: tondo apply PATH")
 
 
-_ALSO: Mapping[str, Columns] = {
+_ALSO: Mapping[str, Columns[Any]] = {
     "Schedule": {
         "NEXT": lambda d: brief(d["status"].get("next")),
         "LAST RUN": lambda d: d["status"].get("lastResult"),

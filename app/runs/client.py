@@ -148,7 +148,7 @@ class RunMethods(Calls):
             raise AppError(run["message"], f"Run: tondo why Run/{run['run']}")
         return Result({**run, **run.get("result", {})})
 
-    def runs(self, family: str = "", limit: int = 100) -> Listing:
+    def runs(self, family: str = "", limit: int = 100) -> Listing[dict[str, Any]]:
         """Training runs, the newest first."""
         return Listing(self._do(operations.list_runs, family=family, limit=limit))
 

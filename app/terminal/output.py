@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from operator import itemgetter
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
 import orjson
 import typer
@@ -17,7 +17,7 @@ from tondo.features.values.number_text import score_text
 _MOST_DRAWN = 1_000
 """Longer tables are printed as plain lines, since rich takes seconds to measure them."""
 _CONTROLS = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
-Row = Mapping[str, Any]
+Row = TypeVar("Row")
 Columns = Mapping[str, Callable[[Row], Any]]
 
 
@@ -32,7 +32,7 @@ class Output(StrEnum):
 OutputOption = Annotated[Output, typer.Option("--output", "-o", help="The output format.")]
 
 
-def show_list(rows: Sequence[Row], columns: Columns, output: Output, *, none: str) -> None:
+def show_list(rows: Sequence[Row], columns: Columns[Row], output: Output, *, none: str) -> None:
     """Prints a listing, or the text ``none`` if it is empty."""
     if output is not Output.table:
         _show_data(list(rows), output)
@@ -50,7 +50,7 @@ def show_one(data: Any, output: Output, text: Callable[[], str]) -> None:
         _show_data(data, output)
 
 
-def fields(*names: str) -> Columns:
+def fields(*names: str) -> Columns[Any]:
     """Columns that show fields as they are, under their names."""
     return {name.upper(): itemgetter(name) for name in names}
 
@@ -124,7 +124,7 @@ def _show_data(data: Any, output: Output) -> None:
     typer.echo(as_json(data) if output is Output.json else as_yaml(data))
 
 
-def _show_table(rows: Sequence[Row], columns: Columns) -> None:
+def _show_table(rows: Sequence[Row], columns: Columns[Row]) -> None:
     cells = [[visible(cell(read(row))) for read in columns.values()] for row in rows]
     if sys.stdout.isatty() and len(cells) <= _MOST_DRAWN:
         _show_rich(list(columns), cells)

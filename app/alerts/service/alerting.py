@@ -10,6 +10,7 @@ from typing import Any, cast
 from tondo.app.alerts.policy.deployments import rollout_alerts, unserved_alerts
 from tondo.app.alerts.policy.findings import PAUSES, Alert, Finding, budget_alerts, drift_alerts
 from tondo.app.alerts.policy.outages import Stopped, part_findings, stream_findings, streams_in
+from tondo.app.alerts.results import ListedAlert
 from tondo.app.alerts.service.automation_alerts import (
     job_alerts,
     materialization_alerts,
@@ -179,7 +180,7 @@ def _as_alert(noted: Noted) -> Alert:
     return Alert(noted.resource, kind, noted.text, noted.hint, noted.version, pause)
 
 
-def list_alerts(platform: Platform) -> list[dict[str, Any]]:
+def list_alerts(platform: Platform) -> list[ListedAlert]:
     """The alerts of the last 30 days, latest first, with the state of their delivery."""
     alerts, silenced = AlertBook(platform.home.alerts).read(platform.clock.now())
     states = delivery_states(platform, alerts, silenced)

@@ -19,7 +19,7 @@ from urllib.parse import SplitResult, unquote
 import orjson
 
 from tondo.app.access.private_urls import is_on_loopback
-from tondo.app.alerts.service.outbox import AlertData
+from tondo.app.alerts.results import AlertMessage
 
 SIGNATURE = "X-Tondo-Signature"
 _TIMEOUT_S = 10.0
@@ -52,7 +52,7 @@ def parameters(url: SplitResult) -> Mapping[str, list[str]]:
     return dict(values)
 
 
-def to_webhook(url: SplitResult, alert: AlertData, secret_file: str = "") -> None:
+def to_webhook(url: SplitResult, alert: AlertMessage, secret_file: str = "") -> None:
     """Posts the alert as it is, signed if there is a secret."""
     headers = {}
     if secret_file:
@@ -61,14 +61,14 @@ def to_webhook(url: SplitResult, alert: AlertData, secret_file: str = "") -> Non
     _post(url, alert, headers)
 
 
-def to_slack(url: SplitResult, alert: AlertData) -> None:
+def to_slack(url: SplitResult, alert: AlertMessage) -> None:
     """Posts to an incoming webhook."""
     sign = ":white_check_mark: ended" if _is_resolved(alert) else ":rotating_light:"
     hint = f"\n{alert['hint']}" if alert["hint"] else ""
     _post(url, {"text": escape(f"{sign} {alert['text']}{hint}", quote=False)})
 
 
-def to_pagerduty(url: SplitResult, alert: AlertData) -> None:
+def to_pagerduty(url: SplitResult, alert: AlertMessage) -> None:
     """Posts to the Events API, for the service in ``?routing_key=…``."""
     event = {
         "routing_key": parameters(url)["routing_key"][0],
@@ -85,13 +85,13 @@ def to_pagerduty(url: SplitResult, alert: AlertData) -> None:
     _post(url._replace(query=""), event)
 
 
-def to_alertmanager(url: SplitResult, *alerts: AlertData) -> None:
+def to_alertmanager(url: SplitResult, *alerts: AlertMessage) -> None:
     """Posts alerts in one request."""
     api = url._replace(path=f"{url.path.rstrip('/').removesuffix('/api/v2/alerts')}/api/v2/alerts")
     _post(api, [_for_alertmanager(alert) for alert in alerts])
 
 
-def _for_alertmanager(alert: AlertData) -> dict[str, Any]:
+def _for_alertmanager(alert: AlertMessage) -> dict[str, Any]:
     if _is_resolved(alert):
         end = alert["ended"]
     elif alert.get("notice"):
@@ -107,7 +107,7 @@ def _for_alertmanager(alert: AlertData) -> dict[str, Any]:
     }
 
 
-def to_mailbox(url: SplitResult, alert: AlertData) -> None:
+def to_mailbox(url: SplitResult, alert: AlertMessage) -> None:
     """Mails the people in ``?from=…&to=…``. A password is sent only over verified TLS."""
     host, port, context = url.hostname or "", url.port or 0, ssl.create_default_context()
     if url.scheme == "smtps":
@@ -133,7 +133,7 @@ def to_mailbox(url: SplitResult, alert: AlertData) -> None:
         raise error(f"the server refused {', '.join(refused)}")
 
 
-def _mail(people: Mapping[str, list[str]], alert: AlertData) -> EmailMessage:
+def _mail(people: Mapping[str, list[str]], alert: AlertMessage) -> EmailMessage:
     subject = f"{'Ended: ' if _is_resolved(alert) else ''}{alert['text']}"
     mail = EmailMessage()
     mail["From"], mail["To"] = people["from"][0], ", ".join(people["to"])
@@ -146,7 +146,7 @@ def _mail(people: Mapping[str, list[str]], alert: AlertData) -> EmailMessage:
     return mail
 
 
-def _is_resolved(alert: AlertData) -> bool:
+def _is_resolved(alert: AlertMessage) -> bool:
     """A notice has ended too, but it is news to its readers."""
     return bool(alert.get("ended")) and not alert.get("notice")
 

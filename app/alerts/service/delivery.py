@@ -6,8 +6,8 @@ import logging
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from threading import Thread
-from typing import Any
 
+from tondo.app.alerts.results import AlertMessage
 from tondo.app.alerts.service.book import AlertBook, Noted, Silence
 from tondo.app.alerts.service.channels import PartlyDelivered, Rejected
 from tondo.app.alerts.service.outbox import Message, Outbox
@@ -130,13 +130,13 @@ class Delivery:
             _log.warning("open alerts were not repeated: %s", describe_failure(receiver, error))
 
 
-def alert_data(alert: Noted) -> dict[str, Any]:
+def alert_data(alert: Noted) -> AlertMessage:
     """An alert as a webhook receives it.
 
     The ``id`` stays the same when it comes again with another text, or with the time it ``ended``.
     A ``notice`` reports a single event, so it is sent once and has ended from the start.
     """
-    data: dict[str, Any] = {
+    data: AlertMessage = {
         "id": _public_id(alert),
         "resource": alert.resource,
         "kind": alert.kind,
@@ -187,7 +187,7 @@ def send_test(platform: Platform) -> None:
         what = "Set alerts.webhook_url or alerts.receivers_file, then restart the platform."
         raise Conflict("no receiver for alerts is configured", what)
     now = platform.clock.now()
-    test = {
+    test: AlertMessage = {
         "id": f"0-{now}",
         "resource": "Project/test",
         "kind": "test",
@@ -195,7 +195,7 @@ def send_test(platform: Platform) -> None:
         "hint": "",
         "since": written(now),
     }
-    ended = {**test, "ended": written(now)}
+    ended: AlertMessage = {**test, "ended": written(now)}
     # The end follows a failure too: some recipients may have the alert, or the reply was lost.
     results = [(problem_of(each, test), problem_of(each, ended)) for each in receivers]
     if problems := [first or second for first, second in results if first or second]:

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
 import orjson
 
+from tondo.app.alerts.results import AlertMessage
 from tondo.app.installation.small_database import transaction
 from tondo.app.retries import backoff
 from tondo.features.durations import MINUTE, SECOND
 
-AlertData = Mapping[str, Any]
-"""An alert as a webhook receives it."""
 _FIRST_RETRY, _LONGEST_WAIT = 10 * SECOND, 5 * MINUTE
 _SCHEMA = """
 CREATE TABLE IF NOT EXISTS receivers (key TEXT PRIMARY KEY);
@@ -38,7 +36,7 @@ class Message:
 
     id: int
     receiver: str
-    data: AlertData
+    data: AlertMessage
     due: int | None
     tries: int
     problem: str
@@ -58,7 +56,7 @@ class Outbox:
             db.executemany("INSERT OR IGNORE INTO receivers VALUES (?)", ([key] for key in keys))
             db.execute("DELETE FROM messages WHERE receiver NOT IN (SELECT key FROM receivers)")
 
-    def add(self, alerts: Iterable[AlertData], now: int, *, only_new: bool = False) -> None:
+    def add(self, alerts: Iterable[AlertMessage], now: int, *, only_new: bool = False) -> None:
         """Queues the state of alerts for each receiver whose last message says something else.
 
         With ``only_new``, just for receivers that have never heard of the alert.
@@ -73,7 +71,8 @@ class Outbox:
                         continue
                     if not last and "ended" in alert and not alert.get("notice"):
                         # On-call tools ignore the end of an alert that they do not know.
-                        opening = {key: value for key, value in alert.items() if key != "ended"}
+                        opening = alert.copy()
+                        del opening["ended"]
                         _insert(db, receiver, opening, now)
                     _insert(db, receiver, alert, now)
 
@@ -115,7 +114,7 @@ def _select(db: sqlite3.Connection, condition: str, *values: int | str) -> list[
     return [Message(id, key, orjson.loads(data), *rest) for id, key, data, *rest in rows]
 
 
-def _insert(db: sqlite3.Connection, receiver: str, alert: AlertData, now: int) -> None:
+def _insert(db: sqlite3.Connection, receiver: str, alert: AlertMessage, now: int) -> None:
     db.execute(
         "INSERT INTO messages (receiver, alert, resource, data, due) VALUES (?, ?, ?, ?, ?)",
         (receiver, alert["id"], alert["resource"], orjson.dumps(alert), now),

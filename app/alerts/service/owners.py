@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from itertools import dropwhile
-from typing import Any
 
+from tondo.app.alerts.results import ListedAlert
 from tondo.app.catalog.history import CHANGES, DELETE
 from tondo.app.catalog.store import Catalog
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
-def former_projects(catalog: Catalog, alert: Mapping[str, Any]) -> list[str]:
+def former_projects(catalog: Catalog, alert: ListedAlert) -> list[str]:
     """The projects that a listed alert is about, or none if it belongs to the current resource.
 
     There are several if another project reused the name before the alert ended. Its text may then
@@ -22,6 +21,7 @@ def former_projects(catalog: Catalog, alert: Mapping[str, Any]) -> list[str]:
     kind, _, name = alert["resource"].partition("/")
     if alert["ended"] is None and catalog.find(kind, name) is not None:
         return []
+    assert alert["since"] is not None, "a recorded alert has a start"
     events = catalog.events(kind, name, since=_microseconds(alert["since"]))
     changes = [e for e in dropwhile(lambda e: e.action != DELETE, events) if e.action in CHANGES]
     if alert["ended"] is not None:

@@ -10,16 +10,16 @@ from hashlib import sha256
 from pathlib import Path
 from urllib.parse import SplitResult, urlsplit
 
+from tondo.app.alerts.results import AlertMessage
 from tondo.app.alerts.service import channels
 from tondo.app.alerts.service.channels import DeliveryError
-from tondo.app.alerts.service.outbox import AlertData
 from tondo.app.errors import SettingsError
 from tondo.app.installation.settings import AlertSettings
 
 UNREADABLE = "unreadable"
 """The key of the receiver that stands in for a file that cannot be read."""
 _HINT = "Write one address per line, for example slack+https://hooks.slack.com/services/…"
-_CHANNELS: Mapping[str, Callable[[SplitResult, AlertData], None]] = {
+_CHANNELS: Mapping[str, Callable[[SplitResult, AlertMessage], None]] = {
     "": channels.to_webhook,
     "alertmanager": channels.to_alertmanager,
     "mail": channels.to_mailbox,
@@ -40,8 +40,8 @@ class Receiver:
 
     key: str
     name: str
-    send: Callable[[AlertData], None]
-    repeat: Callable[[Sequence[AlertData]], None] | None = None
+    send: Callable[[AlertMessage], None]
+    repeat: Callable[[Sequence[AlertMessage]], None] | None = None
     error: str = ""
 
 
@@ -64,7 +64,7 @@ def receivers_of(settings: AlertSettings) -> list[Receiver]:
     return receivers
 
 
-def problem_of(receiver: Receiver, alert: AlertData) -> str:
+def problem_of(receiver: Receiver, alert: AlertMessage) -> str:
     """Sends an alert, and returns what went wrong, or an empty string."""
     try:
         receiver.send(alert)
@@ -126,7 +126,7 @@ def _parse(address: str) -> tuple[str, SplitResult]:
 
 
 def _invalid(key: str, error: str) -> Receiver:
-    def fail(_: AlertData) -> None:
+    def fail(_: AlertMessage) -> None:
         raise DeliveryError(error)
 
     return Receiver(key, "invalid receiver", fail, error=error)

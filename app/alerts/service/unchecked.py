@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any
 
+from tondo.app.alerts.results import ListedAlert
 from tondo.app.alerts.service.check_ledger import read_checks
 from tondo.app.catalog.platform_parts import CHECKS, FRONT_DOOR, ONLINE_STORE, PREDICTORS, SERVICES
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.durations import MINUTE
 
-Data = dict[str, Any]
 CLUSTER = "Platform/cluster"
 LATELY = MINUTE
 """The control loop checks for alerts three times in this time."""
@@ -50,9 +49,9 @@ def unchecked(platform: Platform) -> list[Unchecked]:
     return [Unchecked(g.subject, g.text, g.hint, g.since) for g in gaps if not g.is_overdue]
 
 
-def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[Data]:
+def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[ListedAlert]:
     """The same as rows of the list of alerts, one for each resource. They are never delivered."""
-    rows: dict[str, Data] = {}
+    rows: dict[str, ListedAlert] = {}
     for each in unchecked(platform):
         is_shown = each.is_public or may_see(each.resource)
         if not is_shown and each.resource != CHECKS:
@@ -73,7 +72,7 @@ def unchecked_rows(platform: Platform, may_see: Callable[[str], bool]) -> list[D
     return list(rows.values())
 
 
-def outage_rows(alerts: Iterable[Data], may_see: Callable[[str], bool]) -> list[Data]:
+def outage_rows(alerts: Iterable[ListedAlert], may_see: Callable[[str], bool]) -> list[ListedAlert]:
     """The open alerts on the platform itself, in general words, if they are hidden otherwise."""
     return [
         {**row, "text": _FOR_TEAMS[row["resource"]], "hint": _STATUS, "delivery": "to operators"}

@@ -13,7 +13,7 @@ from tondo.app.api.problems import in_own_terms
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import Unavailable
 from tondo.app.installation.compose import Platform
-from tondo.app.operations.declaring import Operation, Scope
+from tondo.app.operations.declaring import AnyOperation, Scope
 from tondo.app.operations.worker import begin
 from tondo.features.system.extras import how_to_install, is_missing
 
@@ -41,7 +41,7 @@ def agents(platform: Installed, who: Caller) -> Response:
     return _Answer(partial(_run, platform, who))
 
 
-def _run(platform: Platform, who: Identity, operation: Operation, **arguments: Any) -> Any:
+def _run(platform: Platform, who: Identity, operation: AnyOperation, **arguments: Any) -> Any:
     try:
         operation.check(platform, who, **arguments)
         return begin(platform, who, operation, **operation.named(platform, who, **arguments))

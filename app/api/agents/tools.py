@@ -19,7 +19,7 @@ from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from tondo.app.api.registry import all_operations
 from tondo.app.operations import transfer
-from tondo.app.operations.declaring import Operation, checked, is_body, sent_files
+from tondo.app.operations.declaring import AnyOperation, checked, is_body, sent_files
 from tondo.app.projects import operations as project_operations
 
 Run = Callable[..., Any]
@@ -42,7 +42,7 @@ class Tool:
     """An operation whose arguments are all on one level."""
 
     name: str
-    operation: Operation
+    operation: AnyOperation
 
     @cached_property
     def arguments(self) -> type[BaseModel]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 from pathlib import Path
-from typing import Any
+from typing import Any, get_origin
 
 import pytest
 
@@ -109,7 +109,7 @@ class Recorder(Installation):
             "phase": "Succeeded",
             "run": "r",
         }
-        is_list = operation.signature.return_annotation == list[dict[str, Any]]
+        is_list = get_origin(operation.signature.return_annotation) is list
         return [] if is_list else {**found, "features": [], "total": 0}
 
     def _begin(self, operation: Operation, **arguments: Any) -> Any:

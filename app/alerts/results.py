@@ -1,0 +1,42 @@
+"""Results of the operations on alerts, and what receivers get. Times are RFC 3339 in UTC."""
+
+from typing import NotRequired
+
+from typing_extensions import TypedDict
+
+
+class _Alert(TypedDict):
+    id: str
+    resource: str
+    kind: str
+    text: str
+    hint: str
+    notice: NotRequired[bool]
+
+
+class AlertMessage(_Alert):
+    """An alert as a webhook receives it. A ``notice`` reports a single event."""
+
+    since: str
+    ended: NotRequired[str]
+
+
+class ListedAlert(_Alert):
+    """An alert with the state of its delivery; ``ended`` is null while it is open."""
+
+    since: str | None
+    ended: str | None
+    delivery: str
+
+
+class SilencedResource(TypedDict):
+    """A resource whose alerts are not delivered until a time."""
+
+    resource: str
+    until: str
+
+
+class AlertTestResult(TypedDict):
+    """Confirms that every receiver accepted a test alert."""
+
+    sent: bool
