@@ -53,4 +53,5 @@ def end_of(platform: Platform, until: str | None) -> int:
 
 
 def optional_moment(text: str | None) -> int | None:
+    """A time as UTC microseconds, or None without one."""
     return read_moment(text) if text else None

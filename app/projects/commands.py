@@ -182,6 +182,7 @@ def _changing(paths: Sequence[Path]) -> Iterator[PlannedChange | RemoteChange]:
 
 
 def parse_address(parts: Sequence[str]) -> tuple[str, str]:
+    """The kind and name in ``KIND/NAME`` or ``KIND NAME``. Raises Usage."""
     text = "/".join(parts)
     kind, slash, name = text.partition("/")
     if not (slash and kind and name) or name.count("/") > 1:

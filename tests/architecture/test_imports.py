@@ -35,7 +35,7 @@ ROOM_MAY = {
         "typing_extensions",
         "yaml",
     },
-    "examples": {"httpx", "numpy", "orjson", "psutil", "pyarrow", "ray", "typer", "yaml"},
+    "examples": {"httpx", "numpy", "orjson", "psutil", "pyarrow", "ray", "rich", "typer", "yaml"},
 }
 
 NETWORKS = ("epochs", "networks", "text", "torch")
