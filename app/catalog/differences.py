@@ -10,6 +10,11 @@ from tondo.app.catalog.changes import UNCHANGED
 from tondo.app.catalog.default_slo import with_default_slo
 from tondo.app.catalog.feature_text import written
 from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.results import (
+    FieldDifference,
+    ResourceChange,
+    ResourceDiff,
+)
 from tondo.app.catalog.specs import readable_spec
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
@@ -33,7 +38,7 @@ class Difference:
     old: Any
     new: Any
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> FieldDifference:
         """As JSON-able data."""
         return {"field": self.field, "old": self.old, "new": self.new}
 
@@ -56,19 +61,25 @@ def changed_parts(old: Resource | None, new: Resource | None) -> tuple[str, ...]
 
 
 def changed_fields(
-    changes: Iterable[Mapping[str, Any]], before: Iterable[Resource], after: Iterable[Resource]
-) -> list[dict[str, Any]]:
+    changes: Iterable[ResourceChange], before: Iterable[Resource], after: Iterable[Resource]
+) -> list[ResourceDiff]:
     """The changes of a plan, as data, each with the fields and the parts that change."""
     old, new = ({resource.address: resource for resource in side} for side in (before, after))
     new = {address: with_default_slo(each, old.get(address)) for address, each in new.items()}
-    changed = []
+    changed: list[ResourceDiff] = []
     for change in changes:
         if change["action"] != UNCHANGED:
             address = f"{change['kind']}/{change['name']}"
             sides = old.get(address), new.get(address)
-            about = {name: change[name] for name in ("action", "kind", "name")}
-            fields = [each.data() for each in differences(*sides)]
-            changed.append({**about, "fields": fields, "parts": list(changed_parts(*sides))})
+            changed.append(
+                {
+                    "action": change["action"],
+                    "kind": change["kind"],
+                    "name": change["name"],
+                    "fields": [each.data() for each in differences(*sides)],
+                    "parts": list(changed_parts(*sides)),
+                }
+            )
     return changed
 
 
@@ -128,7 +139,7 @@ def _parts_of(resource: Resource | None) -> dict[str, Any]:
     return {f"{type(part).__name__}/{part.name}": to_data(part) for part in named}
 
 
-def difference_lines(fields: Iterable[Mapping[str, Any]]) -> list[str]:
+def difference_lines(fields: Iterable[FieldDifference]) -> list[str]:
     """Differences, as data, for a terminal: one line for each, or three if that would be long."""
     return [line for each in fields for line in _lines_of(each["field"], each["old"], each["new"])]
 

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, cast
 
 from tondo.app.catalog.resources import API_VERSION, Condition, Resource, Status, Stored
+from tondo.app.catalog.results import (
+    ResourceCondition,
+    ResourceDocument,
+    ResourceStatus,
+)
 from tondo.app.times import written as iso_time
 
-Data = dict[str, Any]
 
-
-def document_of(stored: Stored) -> Data:
+def document_of(stored: Stored) -> ResourceDocument:
     """A stored resource as ``tondo get -o json`` shows it."""
     resource = stored.resource
     return {
@@ -31,16 +34,20 @@ def document_of(stored: Stored) -> Data:
             "updatedAt": iso_time(stored.updated_at),
         },
         "spec": dict(resource.spec.get("definition") or resource.spec),
-        "status": {
-            "observedGeneration": stored.status.observed_generation,
-            "phase": stored.status.phase,
-            "conditions": [_condition(condition) for condition in stored.status.conditions],
-            **stored.status.detail,
-        },
+        "status": _status(stored.status),
     }
 
 
-def _condition(condition: Condition) -> Data:
+def _status(status: Status) -> ResourceStatus:
+    shared: ResourceStatus = {
+        "observedGeneration": status.observed_generation,
+        "phase": status.phase,
+        "conditions": [_condition(condition) for condition in status.conditions],
+    }
+    return cast(ResourceStatus, {**shared, **status.detail})  # each kind has its own details
+
+
+def _condition(condition: Condition) -> ResourceCondition:
     return {
         "type": condition.type,
         "status": condition.status,
@@ -52,7 +59,7 @@ def _condition(condition: Condition) -> Data:
     }
 
 
-def resource_data(resource: Resource) -> Data:
+def resource_data(resource: Resource) -> dict[str, Any]:
     """A resource as data; ``resource_from`` reads it back."""
     return {name: getattr(resource, name) for name in _RESOURCE}
 
@@ -62,7 +69,7 @@ def resource_from(data: Mapping[str, Any]) -> Resource:
     return Resource(**data)
 
 
-def status_data(status: Status) -> Data:
+def status_data(status: Status) -> dict[str, Any]:
     """A status as data; ``status_from`` reads it back."""
     return {
         "observed_generation": status.observed_generation,

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import cast
 
 from tondo.app.catalog.differences import differences
 from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.results import (
+    ResourceEvent,
+)
 from tondo.app.catalog.store import Catalog, Event
 from tondo.app.errors import NotFound
 from tondo.app.times import written
@@ -17,7 +20,7 @@ CHANGES = (CREATE, UPDATE, DELETE)
 """The events that change what is wanted; all others record what the platform did."""
 
 
-def history_of(catalog: Catalog, kind: str, name: str) -> list[dict[str, Any]]:
+def history_of(catalog: Catalog, kind: str, name: str) -> list[ResourceEvent]:
     """The events of a resource as data, oldest first.
 
     ``fields`` are the differences that an update made. They are missing if the resource of that
@@ -26,8 +29,13 @@ def history_of(catalog: Catalog, kind: str, name: str) -> list[dict[str, Any]]:
     stored, history = catalog.find(kind, name), []
     after = None if stored is None else stored.resource
     for event in reversed(catalog.events(kind, name)):
-        data: dict[str, Any] = {"at": written(event.at), "action": event.action}
-        data |= {"actor": event.actor, "generation": event.generation, **event.data}
+        shared: ResourceEvent = {
+            "at": written(event.at),
+            "action": event.action,
+            "actor": event.actor,
+            "generation": event.generation,
+        }
+        data = cast(ResourceEvent, {**shared, **event.data})  # each action stores its own keys
         if event.action == UPDATE and event.was is not None and after is not None:
             data["fields"] = [each.data() for each in differences(event.was, after)]
         if event.action in CHANGES:

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import asdict, dataclass
-from typing import Any
+from dataclasses import dataclass
 
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.chains import check_chains
@@ -15,6 +14,10 @@ from tondo.app.catalog.dependents import dependents_of, needs_of
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.namespaces import STREAM, TABLE, names_of
 from tondo.app.catalog.resources import Resource, Stored, is_default_monitor
+from tondo.app.catalog.results import (
+    ChangeSet,
+    ResourceChange,
+)
 from tondo.app.catalog.visibility import Visibility, list_dependents
 from tondo.app.control.consequences import Consequences
 from tondo.app.control.warnings.features import feature_warnings
@@ -43,9 +46,16 @@ class Change:
     after: str = ""
     consequences: tuple[str, ...] = ()
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> ResourceChange:
         """As JSON-able data."""
-        return {**asdict(self), "consequences": list(self.consequences)}
+        return {
+            "action": self.action,
+            "kind": self.kind,
+            "name": self.name,
+            "before": self.before,
+            "after": self.after,
+            "consequences": list(self.consequences),
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,7 +74,7 @@ class Plan:
         """Whether there is nothing to do."""
         return not self.writes
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> ChangeSet:
         """As JSON-able data."""
         counts = dict.fromkeys((CREATE, MEANING, TEXT, DELETE, UNCHANGED), 0)
         for change in self.changes:

@@ -23,6 +23,10 @@ from tondo.app.catalog.experiment_status import (
     stopped,
 )
 from tondo.app.catalog.resources import DEFINITIONS, Condition, Resource, Status
+from tondo.app.catalog.results import (
+    ChangeSet,
+    ResourceDocument,
+)
 from tondo.app.catalog.run_status import record
 from tondo.app.catalog.specs import DRIFT, DeploymentSpec
 from tondo.app.catalog.store import Catalog
@@ -37,7 +41,6 @@ from tondo.app.quotas.policy.resources import check_tiers
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery import Gallery, from_data, to_data
 
-Data = dict[str, Any]
 KEY = "Key"
 """The kind of an API key in the record of changes; the catalog has no such resources."""
 Sizes = Callable[[], Mapping[str, TableSize]]
@@ -62,20 +65,22 @@ class ControlService:
             )
         return handler(self, **arguments)
 
-    def plan(self, resources: Sequence[Data], whole: Sequence[str], is_undo: bool = False) -> Data:
+    def plan(
+        self, resources: Sequence[Mapping[str, Any]], whole: Sequence[str], is_undo: bool = False
+    ) -> ChangeSet:
         """What applying the resources would change; ``position`` is for ``apply``."""
         position = self.catalog.position()
         return {**self._plan(resources, whole, is_undo).data(), "position": position}
 
     def apply(
         self,
-        resources: Sequence[Data],
+        resources: Sequence[Mapping[str, Any]],
         whole: Sequence[str],
         actor: str = "",
         planned_at: int | None = None,
         reason: str = "",
         is_undo: bool = False,
-    ) -> Data:
+    ) -> ChangeSet:
         """Applies the resources, all or none; returns what changed.
 
         Raises Conflict if others changed the same resources since the plan with the position
@@ -87,7 +92,7 @@ class ControlService:
         self.catalog.write(planned.writes, actor, reason)
         return planned.data()
 
-    def definitions(self) -> Data:
+    def definitions(self) -> dict[str, Any]:
         """Every feature definition, current and replaced, as ``resource_from`` reads them.
 
         ``readers`` lists who reads which meaning of a view; see ``readers_in``.
@@ -98,13 +103,13 @@ class ControlService:
             "readers": readers_in(self.catalog, self.gallery),
         }
 
-    def delete(self, kind: str, name: str, actor: str = "") -> Data:
+    def delete(self, kind: str, name: str, actor: str = "") -> ResourceDocument:
         """Removes a resource. Raises Conflict while others need it."""
         return self.delete_all([(kind, name)], actor)[0]
 
     def delete_all(
         self, addresses: Sequence[tuple[str, str]], actor: str = "", reason: str = ""
-    ) -> list[Data]:
+    ) -> list[ResourceDocument]:
         """Removes resources, each as kind and name, all or none.
 
         Raises Conflict while others need one of them.
@@ -122,11 +127,11 @@ class ControlService:
         self.catalog.write(deletes, actor, reason)
         return [document_of(stored) for stored in deleted]
 
-    def create_version(self, draft: Data) -> Data:
+    def create_version(self, draft: Mapping[str, Any]) -> dict[str, Any]:
         """Registers a model version under the next number."""
         return to_data(self.gallery.create(from_data(draft)))
 
-    def label_version(self, **change: Any) -> Data:
+    def label_version(self, **change: Any) -> dict[str, Any]:
         """Sets or removes labels of a model version; see ``Gallery.label``."""
         return to_data(self.gallery.label(**change))
 
@@ -138,12 +143,12 @@ class ControlService:
         """Removes the mark of a pruned version; see ``Gallery.restore``."""
         self.gallery.restore(**version)
 
-    def move_alias(self, **move: Any) -> Data:
+    def move_alias(self, **move: Any) -> dict[str, Any]:
         """Moves an alias by compare-and-set; see ``Gallery.move_alias``."""
         return to_data(self.gallery.move_alias(**move))
 
-    def rollout(self, name: str, order: str, reason: str, actor: str = "") -> Data:
-        """Gives an order to the rollout of a deployment (``orders.ORDERS``).
+    def rollout(self, name: str, order: str, reason: str, actor: str = "") -> ResourceDocument:
+        """Gives an order to the rollout of a deployment (``ORDERS``).
 
         Raises Conflict if there is no rollout that could follow it.
         """
@@ -157,7 +162,7 @@ class ControlService:
         data = {"order": order, "reason": reason}
         return document_of(self.catalog.order("Deployment", name, ordered, actor, data))
 
-    def undo_rollout(self, name: str, reason: str, actor: str = "") -> Data:
+    def undo_rollout(self, name: str, reason: str, actor: str = "") -> dict[str, int]:
         """Makes the version before the latest one the wanted one again, by its alias or number."""
         stored = self.catalog.get("Deployment", name)
         progress = progress_of(stored.status)
@@ -177,7 +182,9 @@ class ControlService:
             self.catalog.write([Put(changed, stored.version)], actor, reason)
         return back
 
-    def end_experiment(self, name: str, why: str, data: Data, actor: str = "") -> Data:
+    def end_experiment(
+        self, name: str, why: str, data: Mapping[str, Any], actor: str = ""
+    ) -> ResourceDocument:
         """Ends an experiment, with the decision (``data``) on the record."""
 
         def ended(status: Status, now: int) -> Status:
@@ -187,7 +194,7 @@ class ControlService:
 
     def adapt_experiment(
         self, name: str, shares: Sequence[float], why: str, actor: str = ""
-    ) -> Data:
+    ) -> ResourceDocument:
         """Gives the arms of a running experiment other shares, from now on."""
 
         def adapted(status: Status, now: int) -> Status:
@@ -206,20 +213,22 @@ class ControlService:
         """Puts on record what somebody did to a key, or to the alerts of a resource."""
         self.catalog.note(kind, name, action, actor, {"order": what, "reason": reason})
 
-    def record_run(self, name: str, spec: Data, status: Data, project: str = "") -> Data:
+    def record_run(
+        self, name: str, spec: Mapping[str, Any], status: Mapping[str, Any], project: str = ""
+    ) -> ResourceDocument:
         """Writes a run with its status."""
         with self._recording_run:
             return document_of(record(self.catalog, name, spec, status_from(status), project))
 
-    def accept_run(self, name: str, spec: Data, status: Data) -> None:
+    def accept_run(self, name: str, spec: Mapping[str, Any], status: Mapping[str, Any]) -> None:
         """Writes a run whose job was just submitted, unless the job has done so already."""
         with self._recording_run:
             if self.catalog.find("Run", name) is None:
                 record(self.catalog, name, spec, status_from(status))
 
     def record_check(
-        self, name: str, status: Data, rules: Mapping[str, Sequence[Any]] | None = None
-    ) -> Data:
+        self, name: str, status: Mapping[str, Any], rules: Mapping[str, Sequence[Any]] | None = None
+    ) -> ResourceDocument:
         """Writes what the latest check of a monitor found.
 
         ``rules`` has those on the monitor, each with whether it acted, and why.
@@ -237,11 +246,13 @@ class ControlService:
             self.catalog.set_status("Rule", rule, Status(stored.generation, WATCHING, conditions))
         return document_of(self.catalog.set_status("Monitor", name, checked))
 
-    def _plan(self, resources: Sequence[Data], whole: Sequence[str], is_undo: bool) -> Plan:
+    def _plan(
+        self, resources: Sequence[Mapping[str, Any]], whole: Sequence[str], is_undo: bool
+    ) -> Plan:
         desired = [resource_from(data) for data in resources]
         return plan_in(self.catalog, self.gallery, desired, whole, self.sizes(), is_undo=is_undo)
 
 
-def apply_arguments(resources: Sequence[Resource], whole: Sequence[str]) -> Data:
+def apply_arguments(resources: Sequence[Resource], whole: Sequence[str]) -> dict[str, Any]:
     """The arguments of ``plan`` and ``apply``."""
     return {"resources": [resource_data(resource) for resource in resources], "whole": list(whole)}

@@ -1,0 +1,114 @@
+"""Resources, their history and their changes, as the API shows them. Times are RFC 3339 in UTC."""
+
+from typing import Any, NotRequired
+
+from pydantic import ConfigDict, with_config
+from typing_extensions import TypedDict
+
+
+class ResourceMetadata(TypedDict):
+    """Identifies a resource; ``origin`` is its file, if that is on the platform's machine."""
+
+    name: str
+    project: str
+    owner: str
+    description: str
+    labels: dict[str, str]
+    origin: str
+    fingerprint: str
+    generation: int
+    resourceVersion: int
+    createdAt: str
+    updatedAt: str
+
+
+class ResourceCondition(TypedDict):
+    """One aspect of a resource's state, such as ``Ready``."""
+
+    type: str
+    status: bool
+    reason: str
+    message: str
+    operatorMessage: str
+    hint: str
+    lastTransitionTime: str | None
+
+
+@with_config(ConfigDict(extra="allow"))
+class ResourceStatus(TypedDict):
+    """What the platform has observed. Each kind of resource adds its own keys."""
+
+    observedGeneration: int
+    phase: str
+    conditions: list[ResourceCondition]
+
+
+class ResourceDocument(TypedDict):
+    """A resource as ``tondo get -o json`` shows it; the keys of ``spec`` depend on its kind."""
+
+    apiVersion: str
+    kind: str
+    metadata: ResourceMetadata
+    spec: dict[str, Any]
+    status: ResourceStatus
+
+
+class FieldDifference(TypedDict):
+    """A field that changes; null means that it is absent or empty."""
+
+    field: str
+    old: Any
+    new: Any
+
+
+_PhaseChange = TypedDict("_PhaseChange", {"from": str, "to": str}, total=False)
+
+
+@with_config(ConfigDict(extra="allow"))
+class ResourceEvent(_PhaseChange):
+    """An entry in the history of a resource. The optional keys depend on the ``action``."""
+
+    at: str
+    action: str
+    actor: str
+    generation: int
+    fingerprint: NotRequired[str]
+    project: NotRequired[str]
+    order: NotRequired[str]
+    reason: NotRequired[str]
+    fields: NotRequired[list[FieldDifference]]
+
+
+class ResourceAction(TypedDict):
+    """What happens to a resource: create, meaning, text, delete or unchanged."""
+
+    action: str
+    kind: str
+    name: str
+
+
+class ResourceChange(ResourceAction):
+    """A change to a resource, with its fingerprints ``before`` and ``after``."""
+
+    before: str
+    after: str
+    consequences: list[str]
+
+
+class ResourceDiff(ResourceAction):
+    """The fields of a resource that change, and the definitions inside it (``parts``) that do."""
+
+    fields: list[FieldDifference]
+    parts: list[str]
+
+
+class ChangeSet(TypedDict):
+    """Planned or applied changes, and how many there are of each action.
+
+    A plan has the catalog's ``position``, which ``POST /apply`` takes as ``plannedAt``.
+    """
+
+    changes: list[ResourceChange]
+    counts: dict[str, int]
+    warnings: list[str]
+    position: NotRequired[int]
