@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import FunctionType
@@ -15,15 +15,14 @@ from tondo.features.system.boundary import boundary
 from tondo.features.system.progress import Advance, no_progress
 
 if TYPE_CHECKING:
+    from tondo.app.catalog.resources import Resource
+    from tondo.app.catalog.results import (
+        ResourceDocument,
+    )
     from tondo.app.operations.declaring import Operation
     from tondo.features.definitions.views import FeatureView
 
 R = TypeVar("R")
-
-
-def with_warnings(plan: Mapping[str, Any], warnings: Sequence[str]) -> dict[str, Any]:
-    """A plan, or its outcome, with the warnings that only the client knows."""
-    return {**plan, "warnings": [*plan.get("warnings", ()), *warnings]}
 
 
 class Calls(ABC):
@@ -83,21 +82,31 @@ class Calls(ABC):
         with TemporaryDirectory() as folder:
             yield Path(folder)
 
-    def _definitions(self, project: str | Path | None) -> list[dict[str, Any]]:
-        """The definitions in a project's folder, if one is given, as data."""
-        return [] if project is None else self._load([project])["resources"]
+    def _definitions(self, project: str | Path | None) -> list[ResourceDocument]:
+        """The definitions in a project's folder, if one is given, as documents."""
+        return [] if project is None else as_documents(self._load([project])[0])
 
-    def _load(self, paths: Sequence[str | Path]) -> dict[str, Any]:
-        """The resources in projects as data, and the projects that were loaded whole."""
-        return self._load_with_warnings(paths)[0]
-
-    def _load_with_warnings(self, paths: Sequence[str | Path]) -> tuple[dict[str, Any], list[str]]:
-        """The result of ``_load``, and the warnings that only the files reveal."""
-        from tondo.app.catalog.documents import document_of
-        from tondo.app.catalog.resources import Stored
+    def _load(self, paths: Sequence[str | Path]) -> tuple[list[Resource], list[str], list[str]]:
+        """The resources at some paths, the projects that were loaded whole, and warnings."""
         from tondo.app.client.arguments import project_paths
         from tondo.app.projects.service.loading.paths import load_paths
 
-        resources, whole, warnings = load_paths(project_paths(paths), self._known_views())
-        documents = [document_of(Stored(each, 0, 0, 0, 0)) for each in resources]
-        return {"resources": documents, "whole": whole}, warnings
+        return load_paths(project_paths(paths), self._known_views())
+
+    def _encode(self, resources: list[Resource]) -> Sequence[Resource | ResourceDocument]:
+        """Resources in the form in which they reach an operation."""
+        return as_documents(resources)
+
+    def _audit_failure(
+        self, kind: str, name: str, action: str, what: str = ""
+    ) -> AbstractContextManager[None]:
+        """Records an error that stops a change before its operation, if the audit log is local."""
+        return nullcontext()
+
+
+def as_documents(resources: Sequence[Resource]) -> list[ResourceDocument]:
+    """Resources that are not stored yet, in the form of ``tondo get -o json``."""
+    from tondo.app.catalog.documents import document_of
+    from tondo.app.catalog.resources import Stored
+
+    return [document_of(Stored(each, 0, 0, 0, 0)) for each in resources]

@@ -5,26 +5,24 @@ Methods are named after the commands and return the data of ``-o json``.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tondo.app.catalog.names import STORED
-from tondo.app.client.arguments import project_paths
-from tondo.app.client.calls import with_warnings
 from tondo.app.client.installation import Installation
 from tondo.app.client.results import Result
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform, open_platform
-from tondo.app.projects.service import applying
 from tondo.app.terminal.progress import progress
 from tondo.features.system.progress import Advance, no_progress
 from tondo.features.values.frozen import ByValue
 
 if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
+    from tondo.app.catalog.resources import Resource
     from tondo.app.operations.declaring import AnyOperation
     from tondo.app.runs.service.request import RunRequest
     from tondo.features.definitions.views import FeatureView
@@ -72,25 +70,6 @@ class Store(Installation):
 
         with progress("down") as advance:
             down(self._platform, advance)
-
-    # Resources
-
-    def plan(self, *paths: str | Path) -> Result:
-        """What applying project directories or files would change, with file and line."""
-        return self._planned(applying.plan_resources, paths)
-
-    def diff(self, *paths: str | Path) -> Result:
-        """What applying them would change, field by field."""
-        return self._planned(applying.diff_resources, paths)
-
-    def _planned(self, plan: Callable[..., Any], paths: Iterable[str | Path]) -> Result:
-        resources, whole, warnings = applying.load(self._platform, project_paths(paths))
-        return Result(with_warnings(plan(self._platform, resources, whole), warnings))
-
-    def apply(self, *paths: str | Path, reason: str = "") -> Result:
-        """Applies definitions and resources from project directories or files."""
-        with applying.change(self._platform, project_paths(paths), "tondo.apply") as change:
-            return Result(change.planned if change.is_empty else change.apply(reason=reason))
 
     def watch(self, since: str = "now") -> Iterator[Result]:
         """Yields each change, and each failed or refused attempt, as it happens, without end.
@@ -206,6 +185,16 @@ class Store(Installation):
         body = checked(Training, {**request, "family": model})
         place = None if project is None else Path(project)
         return request_of(self._platform, body, model, place)
+
+    def _encode(self, resources: list[Resource]) -> list[Resource]:
+        return resources  # with their files, for error messages and for trainings
+
+    def _audit_failure(
+        self, kind: str, name: str, action: str, what: str = ""
+    ) -> AbstractContextManager[None]:
+        from tondo.app.installation.audit_log.record import failure_on_record
+
+        return failure_on_record(self._platform, kind, name, action, what)
 
     def _known_views(self) -> Sequence[FeatureView]:
         return self._platform.known_views()

@@ -8,7 +8,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from tempfile import gettempdir
 from time import monotonic, sleep
@@ -19,7 +18,6 @@ from tondo.app.catalog.definitions import views_in
 from tondo.app.catalog.names import lent_views
 from tondo.app.catalog.resources import read_document
 from tondo.app.client.arrow_tables import files_in
-from tondo.app.client.calls import with_warnings
 from tondo.app.client.connection import Connection
 from tondo.app.client.installation import Installation
 from tondo.app.client.results import Result
@@ -42,28 +40,6 @@ _WAIT_S = 30
 _POLL_S = 1.0
 _BEGINS_S = 600.0
 """How long the job of a training may take to start."""
-
-
-@dataclass(frozen=True, slots=True)
-class RemoteChange:
-    """A planned change of an installation elsewhere."""
-
-    remote: Remote
-    wanted: dict[str, Any]
-    planned: dict[str, Any]
-    file_warnings: Sequence[str] = ()
-
-    @property
-    def is_empty(self) -> bool:
-        """Whether there is nothing to change."""
-        return all(change["action"] == "unchanged" for change in self.planned["changes"])
-
-    def apply(self, planned_at: int | None = None, reason: str = "") -> dict[str, Any]:
-        """Applies it, unless others changed the same resources since it was planned."""
-        position = self.planned["position"] if planned_at is None else planned_at
-        about = {"plannedAt": position, "reason": reason}
-        done = self.remote.ask("POST", "/apply", {**self.wanted, **about})
-        return with_warnings(done, self.file_warnings)
 
 
 class Remote(Installation):
@@ -136,19 +112,6 @@ class Remote(Installation):
     def _look(self, operation: AnyOperation, **arguments: Any) -> Any:
         _, path, _, query = operation.request(**arguments)
         return self._connection.look(path, **query)
-
-    # Resources
-
-    def change(self, *paths: str | Path) -> RemoteChange:
-        """Plans to apply project directories or files."""
-        wanted, file_warnings = self._load_with_warnings(paths)
-        planned = with_warnings(self.ask("POST", "/plan", wanted), file_warnings)
-        return RemoteChange(self, wanted, planned, file_warnings)
-
-    def apply(self, *paths: str | Path, reason: str = "") -> Result:
-        """Applies definitions and resources from project directories or files."""
-        change = self.change(*paths)
-        return Result(change.planned if change.is_empty else change.apply(reason=reason))
 
     def watch(self, since: str = "now") -> Iterator[dict[str, Any]]:
         """Gives each change after a token as soon as it happens; does not end."""

@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.client.next_hint import show_next
-from tondo.app.client.session import here, platform
+from tondo.app.client.session import here
 from tondo.app.errors import TondoError, Usage, usage
 from tondo.app.terminal.output import (
     Output,
@@ -23,8 +22,12 @@ from tondo.app.terminal.output import (
 )
 
 if TYPE_CHECKING:
-    from tondo.app.client.remote import RemoteChange
-    from tondo.app.projects.service.applying import PlannedChange
+    from tondo.app.catalog.results import (
+        ChangeSet,
+        ResourceAction,
+        ResourceChange,
+        ResourceDiff,
+    )
 
 _MARKS = {"create": "+", "meaning": "~", "text": "=", "delete": "-", "unchanged": " "}
 _MEANS = {
@@ -57,7 +60,7 @@ def diff(paths: Paths, output: OutputOption = Output.table) -> None:
     """
     with usage(TondoError):  # 1 has another meaning here
         changes = here().diff(*paths)
-    show_one(changes, output, lambda: diff_text(changes))
+    show_one(changes, output, lambda: diff_text(changes["changes"], changes["warnings"]))
     if changes["changes"]:
         raise typer.Exit(1)
 
@@ -76,17 +79,17 @@ def apply(
     ] = None,
 ) -> None:
     """Apply the definitions and resources of projects."""
-    with _changing(paths) as change:
-        if change.is_empty:
-            lines = [f"! {warning}" for warning in change.planned["warnings"]]
-            why = "there are no changes" if lines else "everything is applied already"
-            show_one(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {why}"]))
-            show_next()
-            return
-        if not yes:
-            (say if output is Output.table else note)(plan_text(change.planned))
-            confirm("Apply this?")
-        done = change.apply(planned_at)
+    change = here().change(*paths)
+    if change.is_empty:
+        lines = [f"! {warning}" for warning in change.planned["warnings"]]
+        why = "there are no changes" if lines else "everything is applied already"
+        show_one(change.planned, output, lambda: "\n".join([*lines, f"nothing to do: {why}"]))
+        show_next()
+        return
+    if not yes:
+        (say if output is Output.table else note)(plan_text(change.planned))
+        confirm("Apply this?")
+    done = change.apply(planned_at)
     show_one(done, output, lambda: plan_text(done) if yes else "applied")
     show_next()
 
@@ -113,7 +116,7 @@ def undo(
         show_one(planned, output, lambda: same)
         return
     show = say if output is Output.table else note
-    show(diff_text({"changes": planned["fields"], "warnings": planned["warnings"]}))
+    show(diff_text(planned["fields"], planned["warnings"]))
     if not yes:
         confirm(f"Bring back generation {generation}?")
     done = here().undo(kind, name, generation, reason)
@@ -121,7 +124,7 @@ def undo(
     note("Change the project's files too: the next tondo apply brings back what they say.")
 
 
-def plan_text(planned: Mapping[str, Any]) -> str:
+def plan_text(planned: ChangeSet) -> str:
     """A plan as text: the changes with their consequences, then the counts."""
     lines = []
     for change in planned["changes"]:
@@ -135,21 +138,21 @@ def plan_text(planned: Mapping[str, Any]) -> str:
     return "\n".join([*lines, ", ".join(shown) or "nothing to apply"])
 
 
-def diff_text(changes: Mapping[str, Any]) -> str:
+def diff_text(changes: Sequence[ResourceDiff], warnings: Sequence[str]) -> str:
     """Changes with their fields as text."""
     from tondo.app.catalog.differences import difference_lines
 
     lines = []
-    for change in changes["changes"]:
+    for change in changes:
         lines.append(_heading(change))
         if change["action"] != "delete":
             lines += [f"    {line}" for line in difference_lines(change["fields"])]
         lines += [f"    through {part}" for part in change["parts"]]
-    lines += [f"! {warning}" for warning in changes["warnings"]]
+    lines += [f"! {warning}" for warning in warnings]
     return "\n".join(lines) or "no difference"
 
 
-def _heading(change: Mapping[str, Any]) -> str:
+def _heading(change: ResourceAction) -> str:
     mark, means = _MARKS[change["action"]], _MEANS[change["action"]]
     return f"{mark} {change['kind']}/{change['name']}  {means}"
 
@@ -163,22 +166,8 @@ _COUNTED = {
 }
 
 
-def _prints(change: Mapping[str, Any]) -> str:
+def _prints(change: ResourceChange) -> str:
     return f"  {change['before']} -> {change['after']}" if change["action"] == "meaning" else ""
-
-
-@contextmanager
-def _changing(paths: Sequence[Path]) -> Iterator[PlannedChange | RemoteChange]:
-    """Plans to apply the paths, to an installation here or elsewhere."""
-    from tondo.app.client.remote import Remote
-    from tondo.app.projects.service.applying import change
-
-    installation = here()
-    if isinstance(installation, Remote):
-        yield installation.change(*paths)
-        return
-    with change(platform(), paths, "tondo apply") as planned:
-        yield planned
 
 
 def parse_address(parts: Sequence[str]) -> tuple[str, str]:

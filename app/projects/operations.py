@@ -4,19 +4,24 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Annotated, Any
+from typing import Annotated, Any, TypeVar
 
-from pydantic import BaseModel, ConfigDict, Field
+from pydantic import BaseModel, ConfigDict, Field, ValidatorFunctionWrapHandler, field_validator
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.resources import DEFINITIONS, Resource, Stored
+from tondo.app.catalog.results import (
+    ChangeSet,
+    ResourceDocument,
+)
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data, without_names
+from tondo.app.operations.permissions import without_names
+from tondo.app.projects.results import ProjectDiff, UndoResult
 from tondo.app.projects.service.applying import (
     changing,
     check,
@@ -26,7 +31,7 @@ from tondo.app.projects.service.applying import (
 )
 from tondo.app.projects.service.permissions import authorize_change, wanted_resources
 
-_WHO = "the control API"
+Changes = TypeVar("Changes", ChangeSet, ProjectDiff)
 
 
 class Wanted(BaseModel):
@@ -40,6 +45,13 @@ class Wanted(BaseModel):
     whole: Annotated[
         list[str], Field(description="Projects of which these are all: others are deleted.")
     ] = []
+
+    @field_validator("resources", mode="wrap")
+    @classmethod
+    def _keep_loaded(cls, value: Any, validate: ValidatorFunctionWrapHandler) -> Any:
+        """Resources that this process has loaded are not subject to the size limit of requests."""
+        is_loaded = isinstance(value, list) and all(isinstance(each, Resource) for each in value)
+        return value if is_loaded else validate(value)
 
 
 class Application(Wanted):
@@ -63,38 +75,38 @@ class Undoing(BaseModel):
 
 
 @operation("POST", "/resources/{kind}/{name}/undo", Role.DEVELOPER)
-def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoing) -> Data:
+def undo(platform: Platform, who: Identity, kind: str, name: str, request: Undoing) -> UndoResult:
     """Brings back the earlier spec of a resource, as a new generation."""
-    with undoing(_as_caller(platform, who), kind_of(kind), name, request.to, _WHO) as (
+    with undoing(_as_caller(platform, who), kind_of(kind), name, request.to, "tondo undo") as (
         generation,
         change,
     ):
         authorize_change(platform, who, change)
-        about = {"generation": generation, "fields": change.fields()}
+        fields = change.fields()
         only_shown = request.dry_run or change.is_empty
         done = change.planned if only_shown else change.apply(reason=request.reason)
-        return {**_for(who, done), **about}
+        return {**_for(who, done), "generation": generation, "fields": fields}
 
 
 @operation("POST", "/plan", Role.VIEWER, Scope.CHOSEN, changes=False)
-def plan(platform: Platform, who: Identity, wanted: Wanted) -> Data:
+def plan(platform: Platform, who: Identity, wanted: Wanted) -> ChangeSet:
     """What applying resources would change, and the consequences."""
     resources = _read(platform, who, wanted)
     return _for(who, plan_resources(_as_caller(platform, who), resources, wanted.whole))
 
 
 @operation("POST", "/diff", Role.VIEWER, Scope.CHOSEN, changes=False)
-def diff(platform: Platform, who: Identity, wanted: Wanted) -> Data:
+def diff(platform: Platform, who: Identity, wanted: Wanted) -> ProjectDiff:
     """What applying resources would change, field by field."""
     resources = _read(platform, who, wanted)
     return _for(who, diff_resources(_as_caller(platform, who), resources, wanted.whole))
 
 
 @operation("POST", "/apply", Role.DEVELOPER, Scope.CHOSEN)
-def apply(platform: Platform, who: Identity, wanted: Application) -> Data:
+def apply(platform: Platform, who: Identity, wanted: Application) -> ChangeSet:
     """Applies resources, all or none."""
     resources = _read(platform, who, wanted)
-    with changing(_as_caller(platform, who), resources, wanted.whole, _WHO) as change:
+    with changing(_as_caller(platform, who), resources, wanted.whole, "tondo apply") as change:
         authorize_change(platform, who, change)
         if change.is_empty:
             return _for(who, change.planned)
@@ -102,7 +114,7 @@ def apply(platform: Platform, who: Identity, wanted: Application) -> Data:
 
 
 @operation("GET", "/definitions", Role.VIEWER, Scope.CHOSEN)
-def definitions(platform: Platform, who: Identity) -> list[Data]:
+def definitions(platform: Platform, who: Identity) -> list[ResourceDocument]:
     """Every feature definition that the caller may see, with the replaced versions of views."""
     with platform.catalog() as catalog:
         current = [stored.resource for stored in catalog.list(*DEFINITIONS)]
@@ -140,7 +152,7 @@ def _check_whole(whole: Sequence[str], resources: Sequence[Resource]) -> None:
             )
 
 
-def _for(who: Identity, result: Data) -> Data:
+def _for(who: Identity, result: Changes) -> Changes:
     """A plan without the names that its warnings suggest, unless the caller may see all."""
     if who.may(Role.VIEWER, EVERYWHERE):
         return result

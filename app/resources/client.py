@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, Result, has_notes
+from tondo.app.client.results import Listing, as_result, has_notes
 from tondo.app.terminal.output import note
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
+    from tondo.app.catalog.results import (
+        ResourceDocument,
+    )
     from tondo.app.resources import operations
+    from tondo.app.resources.results import ResourceDetails
 else:
     operations = lazy_module("tondo.app.resources.operations")
 
@@ -21,9 +25,9 @@ _PAGE = 10_000
 class ResourceMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for applied resources."""
 
-    def resources(self, kind: str) -> Listing[dict[str, Any]]:
+    def resources(self, kind: str) -> Listing[ResourceDocument]:
         """The resources of a kind in their YAML form, with their status."""
-        rows: list[dict[str, Any]] = []
+        rows: list[ResourceDocument] = []
         while True:
             last = str(rows[-1]["metadata"]["name"]) if rows else ""
             page = self._do(operations.list_resources, kind=kind, after=last, limit=_PAGE)
@@ -31,12 +35,12 @@ class ResourceMethods(Calls):
             if len(page) < _PAGE:
                 return Listing(rows)
 
-    def resource(self, kind: str, name: str) -> Result:
+    def resource(self, kind: str, name: str) -> ResourceDetails:
         """A resource with its status and its history (``events``)."""
-        return Result(self._do(operations.show, kind=kind, name=name))
+        return as_result(self._do(operations.show, kind=kind, name=name))
 
     def delete(self, kind: str, name: str) -> None:
         """Removes a resource from the catalog. Raises NotFound if there is none."""
-        deleted = Result(self._do(operations.delete, kind=kind, name=name))
+        deleted = as_result(self._do(operations.delete, kind=kind, name=name))
         for warning in deleted.get("warnings", ()) if has_notes.get() else ():
             note(f"warning: {warning}")

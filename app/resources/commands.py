@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -24,6 +24,14 @@ from tondo.app.terminal.output import (
     show_one,
 )
 
+if TYPE_CHECKING:
+    from tondo.app.catalog.results import (
+        ResourceDocument,
+        ResourceEvent,
+    )
+    from tondo.app.resources.results import ResourceDetails, ResourceExplanation
+
+
 Kind = Annotated[str, typer.Argument(help=f"One of {', '.join(KINDS)}.")]
 
 
@@ -41,7 +49,7 @@ def get(
     if name is not None and output is not Output.table:
         show_one(documents[0], output, str)
         return
-    columns = {
+    columns: Columns[ResourceDocument] = {
         "NAME": lambda d: d["metadata"]["name"],
         "PROJECT": lambda d: d["metadata"]["project"],
         "OWNER": lambda d: d["metadata"]["owner"],
@@ -107,20 +115,31 @@ def why(address: Address, output: OutputOption = Output.table) -> None:
     kind, name = parse_address(address)
     resource = here().resource(kind, name)
     latest = resource["events"][-10:]
-    data = {"kind": kind, "name": name, "status": resource["status"], "events": latest}
+    data: ResourceExplanation = {
+        "kind": kind,
+        "name": name,
+        "status": resource["status"],
+        "events": latest,
+    }
     show_one(data, output, lambda: _why_text(data))
 
 
-def _document(resource: Mapping[str, Any]) -> dict[str, Any]:
+def _document(resource: ResourceDetails) -> ResourceDocument:
     """A resource without its history."""
-    return {part: value for part, value in resource.items() if part != "events"}
+    return {
+        "apiVersion": resource["apiVersion"],
+        "kind": resource["kind"],
+        "metadata": resource["metadata"],
+        "spec": resource["spec"],
+        "status": resource["status"],
+    }
 
 
-def _described(resource: Mapping[str, Any]) -> str:
+def _described(resource: ResourceDetails) -> str:
     return f"{as_yaml(_document(resource))}\n{_history_text(resource['events'])}"
 
 
-def _why_text(data: Mapping[str, Any]) -> str:
+def _why_text(data: ResourceExplanation) -> str:
     status = data["status"]
     lines = [f"{data['kind']}/{data['name']}: {status['phase'] or _without_status(data['kind'])}"]
     for condition in status["conditions"]:
@@ -141,7 +160,7 @@ def _without_status(kind: str) -> str:
     return "applied"
 
 
-def _history_text(events: Sequence[Mapping[str, Any]]) -> str:
+def _history_text(events: Sequence[ResourceEvent]) -> str:
     from tondo.app.catalog.differences import difference_lines
 
     lines = ["history:"]
@@ -151,7 +170,7 @@ def _history_text(events: Sequence[Mapping[str, Any]]) -> str:
     return "\n".join(lines)
 
 
-def _details(event: Mapping[str, Any]) -> str:
+def _details(event: ResourceEvent) -> str:
     if event["action"] == "phase":
         return f"{event['from'] or 'nothing'} -> {event['to']}"
     reason = f": {event['reason']}" if event.get("reason") else ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Annotated
 
 from pydantic import Field
@@ -10,10 +11,15 @@ from pydantic import Field
 from tondo.app.access.hints import hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.dependents import dependents_of
+from tondo.app.catalog.documents import document_of
 from tondo.app.catalog.experiment_status import has_stopped
 from tondo.app.catalog.history import history_of
 from tondo.app.catalog.kinds import kind_of
 from tondo.app.catalog.resources import Resource, Stored
+from tondo.app.catalog.results import (
+    ResourceDocument,
+    ResourceEvent,
+)
 from tondo.app.catalog.visibility import Visibility, list_dependents
 from tondo.app.control.client import control
 from tondo.app.control.warnings.replaced_sources import retention_warnings
@@ -21,11 +27,13 @@ from tondo.app.errors import Conflict
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data, refuse_without, visible
+from tondo.app.operations.permissions import refuse_without, visible
 from tondo.app.operations.project_quotas import limited_projects
 from tondo.app.operations.reach import role_for
 from tondo.app.operations.subjects import families_in, home_of
-from tondo.app.runs.service.runs import document
+from tondo.app.resources.results import DeletedResource, ResourceDetails
+from tondo.app.runs.service.runs import current_state
+from tondo.app.runs.service.training_quota import with_usage
 
 _WHO = "the control API"
 
@@ -38,7 +46,7 @@ def list_resources(
     project: str = "",
     after: Annotated[str, Field(description="The last name of the page before.")] = "",
     limit: Annotated[int, Field(ge=1, le=10_000)] = 1_000,
-) -> list[Data]:
+) -> list[ResourceDocument]:
     """The resources of a kind that the caller may see, by name."""
     families = families_in(platform)
     with platform.catalog() as catalog:
@@ -56,7 +64,7 @@ def list_resources(
 
 
 @operation("GET", "/resources/{kind}/{name}", Role.VIEWER)
-def show(platform: Platform, who: Identity, kind: str, name: str) -> Data:
+def show(platform: Platform, who: Identity, kind: str, name: str) -> ResourceDetails:
     """A resource with its status and history."""
     with platform.catalog() as catalog:
         stored = catalog.get(kind_of(kind), name)
@@ -64,20 +72,22 @@ def show(platform: Platform, who: Identity, kind: str, name: str) -> Data:
     return {**_shown(platform, who, stored), "events": own_events(who, events)}
 
 
-def _shown(platform: Platform, who: Identity, stored: Stored) -> Data:
+def _shown(platform: Platform, who: Identity, stored: Stored) -> ResourceDocument:
     """A resource; a quota says only of projects that the caller may see what they use."""
-    shown = document(platform, stored)
     if stored.resource.kind == "Quota":
-        used = visible(shown["status"]["used"], who, lambda row: row["project"])
-        return {**shown, "status": {**shown["status"], "used": used}}
-    for condition in shown["status"].get("conditions", ()):
-        if condition.get("hint"):
+        quota = with_usage(platform, stored)
+        used = visible(quota.status.detail["used"], who, lambda row: row["project"])
+        status = replace(quota.status, detail={**quota.status.detail, "used": used})
+        return document_of(replace(quota, status=status))
+    shown = document_of(current_state(platform, stored))
+    for condition in shown["status"]["conditions"]:
+        if condition["hint"]:
             condition["hint"] = hint_for(who, condition["hint"], stored.resource.project)
     return shown
 
 
 @operation("DELETE", "/resources/{kind}/{name}", Role.DEVELOPER)
-def delete(platform: Platform, who: Identity, kind: str, name: str) -> Data:
+def delete(platform: Platform, who: Identity, kind: str, name: str) -> DeletedResource:
     """Removes a resource that no other needs."""
     with platform.catalog() as catalog:
         resource = catalog.get(kind_of(kind), name).resource
@@ -113,9 +123,9 @@ def _refuse_hidden_dependents(platform: Platform, who: Identity, resource: Resou
         )
 
 
-def own_events(who: Identity, events: Sequence[Data]) -> list[Data]:
+def own_events(who: Identity, events: Sequence[ResourceEvent]) -> list[ResourceEvent]:
     """The latest events, back to one from a project that the caller may not see."""
-    latest: list[Data] = []
+    latest: list[ResourceEvent] = []
     for event in events:
         latest.append(event)
         if "project" in event and not who.may(Role.VIEWER, event["project"]):

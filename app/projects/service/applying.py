@@ -1,8 +1,8 @@
-"""Plans and applies the definitions and resources of project directories and files."""
+"""Plans and applies resources that were loaded from projects."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -13,55 +13,54 @@ from tondo.app.catalog.differences import changed_fields
 from tondo.app.catalog.history import earlier
 from tondo.app.catalog.names import with_own_names
 from tondo.app.catalog.resources import Resource, of_definition
+from tondo.app.catalog.results import (
+    ChangeSet,
+    ResourceChange,
+    ResourceDiff,
+)
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.client import Control, control
 from tondo.app.control.others_changes import plan_in
 from tondo.app.control.service import apply_arguments
 from tondo.app.control.warnings.units import UnitCheck
 from tondo.app.errors import Conflict
-from tondo.app.installation.audit_log.record import PLATFORM, failure_on_record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.table_owners import check_new_tables
+from tondo.app.projects.results import ProjectDiff
 from tondo.app.projects.service.history_notes import with_history_notes
 from tondo.app.projects.service.leftovers import leftover_warnings
-from tondo.app.projects.service.loading.paths import check_against_tables, load_path, load_paths
+from tondo.app.projects.service.loading.paths import check_against_tables, load_path
 from tondo.app.projects.service.references import unknown_references
 from tondo.app.projects.service.unmatched_names import unmatched_names
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 
-Data = dict[str, Any]
-
 
 @dataclass(frozen=True, slots=True)
 class PlannedChange:
-    """A planned change of the catalog; ``why`` it is made, if that is known, is recorded.
-
-    ``file_warnings`` are those of ``load_paths``, which only the machine with the files can find.
-    """
+    """A planned change of the catalog; ``why`` it is made, if that is known, is recorded."""
 
     platform: Platform
     commands: Control
-    arguments: Data
+    arguments: Mapping[str, Any]
     resources: Sequence[Resource]
-    planned: Data
+    planned: ChangeSet
     why: str = ""
-    file_warnings: Sequence[str] = ()
 
     @property
     def is_empty(self) -> bool:
         """Whether there is nothing to change."""
         return all(change["action"] == "unchanged" for change in self.planned["changes"])
 
-    def fields(self) -> list[Data]:
+    def fields(self) -> list[ResourceDiff]:
         """The changes, field by field."""
         with self.platform.catalog() as catalog:
             current = [stored.resource for stored in catalog.list()]
         return changed_fields(self.planned["changes"], current, self.resources)
 
-    def apply(self, planned_at: int | None = None, reason: str = "") -> Data:
+    def apply(self, planned_at: int | None = None, reason: str = "") -> ChangeSet:
         """Changes the catalog, and adds new columns of sources to their tables.
 
         Raises Conflict if others changed the same resources since this plan was made, or since
@@ -78,7 +77,7 @@ class PlannedChange:
         why = ": ".join(filter(None, (self.why, reason)))
         about = {"actor": whoami(), "planned_at": position, "reason": why}
         try:
-            done: Data = self.commands.ask("apply", {**self.arguments, **about})
+            done: ChangeSet = self.commands.ask("apply", {**self.arguments, **about})
         except Conflict:
             if (renamed := self._renamed()) is None:
                 raise
@@ -104,18 +103,8 @@ class PlannedChange:
         if {each.address for each in named} == {each.address for each in self.resources}:
             return None
         arguments = {**self.arguments, **apply_arguments(named, self.arguments["whole"])}
-        planned = _change(self.platform, self.commands, named, arguments, self.file_warnings)
+        planned = _change(self.platform, self.commands, named, arguments)
         return replace(planned, why=self.why)
-
-
-@contextmanager
-def change(platform: Platform, paths: Sequence[Path], who: str) -> Iterator[PlannedChange]:
-    """Plans to apply the paths, and keeps the control plane open to do so."""
-    folders = " ".join(path.resolve().name for path in paths)
-    with failure_on_record(platform, PLATFORM, "resources", "apply", folders):
-        resources, whole, file_warnings = load(platform, paths)
-        with changing(platform, resources, whole, who, file_warnings) as planned:
-            yield planned
 
 
 @contextmanager
@@ -124,13 +113,10 @@ def changing(
     resources: Sequence[Resource],
     whole: Sequence[str],
     who: str,
-    file_warnings: Sequence[str] = (),
 ) -> Iterator[PlannedChange]:
-    """The same for resources that were loaded and checked already."""
+    """Plans to apply checked resources, and keeps the control plane open to do so."""
     with control(platform, who) as commands:
-        yield _change(
-            platform, commands, resources, apply_arguments(resources, whole), file_warnings
-        )
+        yield _change(platform, commands, resources, apply_arguments(resources, whole))
 
 
 @contextmanager
@@ -152,8 +138,7 @@ def _change(
     platform: Platform,
     commands: Control,
     resources: Sequence[Resource],
-    arguments: Data,
-    file_warnings: Sequence[str] = (),
+    arguments: Mapping[str, Any],
 ) -> PlannedChange:
     whole, is_undo = arguments["whole"], arguments.get("is_undo", False)
     if _is_limited(platform):  # the control plane does not know what is hidden from the caller
@@ -162,10 +147,7 @@ def _change(
         planned = _with_references(platform, resources, commands.ask("plan", arguments))
         if not is_undo:
             planned = _with_warnings(planned, leftover_warnings(platform, resources, whole))
-    planned = _with_warnings(planned, file_warnings)
-    return PlannedChange(
-        platform, commands, arguments, resources, planned, file_warnings=file_warnings
-    )
+    return PlannedChange(platform, commands, arguments, resources, planned)
 
 
 def _is_limited(platform: Platform) -> bool:
@@ -173,20 +155,24 @@ def _is_limited(platform: Platform) -> bool:
     return not Visibility(platform.identity, ()).is_complete
 
 
-def _with_consequences(changes: Sequence[Data], planned: Sequence[Data]) -> list[Data]:
+def _with_consequences(
+    changes: Sequence[ResourceChange], planned: Sequence[ResourceChange]
+) -> list[ResourceChange]:
     """The changes that were made, with the consequences that the plan showed for them."""
     shown = {(each["kind"], each["name"]): each["consequences"] for each in planned}
     return [{**c, "consequences": shown.get((c["kind"], c["name"]), [])} for c in changes]
 
 
-def _with_references(platform: Platform, resources: Sequence[Resource], planned: Data) -> Data:
+def _with_references(
+    platform: Platform, resources: Sequence[Resource], planned: ChangeSet
+) -> ChangeSet:
     """The plan with what the control plane does not know: unknown names, and missing history."""
     names = [*unknown_references(platform, resources), *unmatched_names(platform, resources)]
     names += _open_view_warnings(platform, resources)
     return _with_warnings(with_history_notes(platform, resources, planned), names)
 
 
-def _with_warnings(planned: Data, warnings: Iterable[str]) -> Data:
+def _with_warnings(planned: ChangeSet, warnings: Iterable[str]) -> ChangeSet:
     return {**planned, "warnings": list(dict.fromkeys([*planned["warnings"], *warnings]))}
 
 
@@ -201,12 +187,16 @@ def _open_view_warnings(platform: Platform, resources: Sequence[Resource]) -> It
             yield from UnitCheck((), [of_definition(typed)]).warnings()
 
 
-def plan_resources(platform: Platform, resources: Sequence[Resource], whole: Sequence[str]) -> Data:
+def plan_resources(
+    platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
+) -> ChangeSet:
     """What applying resources would change, for which ``whole`` lists the complete projects."""
     return _planned(platform, resources, whole)[0]
 
 
-def diff_resources(platform: Platform, resources: Sequence[Resource], whole: Sequence[str]) -> Data:
+def diff_resources(
+    platform: Platform, resources: Sequence[Resource], whole: Sequence[str]
+) -> ProjectDiff:
     """What applying resources would change, field by field."""
     planned, before = _planned(platform, resources, whole)
     changes = changed_fields(planned["changes"], before, resources)
@@ -219,26 +209,17 @@ def _planned(
     whole: Sequence[str],
     *,
     is_undo: bool = False,
-) -> tuple[Data, Sequence[Resource]]:
+) -> tuple[ChangeSet, Sequence[Resource]]:
     """The plan for the resources, and the applied ones."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
         position = catalog.position()
         sizes, caller = platform.table_sizes(), platform.identity
         planned = plan_in(catalog, gallery, resources, whole, sizes, is_undo=is_undo, caller=caller)
         current = [stored.resource for stored in catalog.list()]
-    data = {**planned.data(), "position": position}
+    data: ChangeSet = {**planned.data(), "position": position}
     if not is_undo:
         data = _with_warnings(data, leftover_warnings(platform, resources, whole))
     return _with_references(platform, resources, data), current
-
-
-def load(platform: Platform, paths: Sequence[Path]) -> tuple[list[Resource], list[str], list[str]]:
-    """The result of ``load_paths``, with the resources named and checked against the tables."""
-    resources, whole, file_warnings = load_paths(paths, platform.known_views())
-    with platform.catalog() as catalog:
-        resources = with_own_names(resources, catalog.resources())
-    check(platform, resources)
-    return resources, whole, file_warnings
 
 
 def own_library(platform: Platform, path: Path) -> Library:

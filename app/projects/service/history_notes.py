@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 
 from tondo.app.catalog.changes import CREATE, MEANING
 from tondo.app.catalog.resources import Resource
+from tondo.app.catalog.results import (
+    ChangeSet,
+    ResourceChange,
+)
 from tondo.app.catalog.specs import reference_of
 from tondo.app.catalog.visibility import Visibility
 from tondo.app.control.warnings.replacement import replacement_warning
@@ -18,17 +21,17 @@ from tondo.features.definitions.sources import Source
 from tondo.features.definitions.views import FeatureView
 from tondo.features.errors import TondoError
 
-Data = dict[str, Any]
 
-
-def with_history_notes(platform: Platform, resources: Sequence[Resource], planned: Data) -> Data:
+def with_history_notes(
+    platform: Platform, resources: Sequence[Resource], planned: ChangeSet
+) -> ChangeSet:
     """The plan with consequences for views that read empty columns or contradictory facts.
 
     It also warns of deployments that move to a version which was not compared with their last.
     """
     views = {each.name: each for each in resources if each.kind == "FeatureView"}
     sources = {each.name: each for each in resources if each.kind == "Source"}
-    changes: list[Data] = []
+    changes: list[ResourceChange] = []
     tables: set[str] | None = None
     for change in planned["changes"]:
         notes: list[str] = []

@@ -21,9 +21,14 @@ from tondo.serving.errors import Forbidden
 
 
 def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]) -> list[Resource]:
-    """Resources under names of their own projects, which read only what the caller may see."""
+    """Resources under names of their own projects, which read only what the caller may see.
+
+    A caller in this process passes ``Resource`` objects, which keep the file that they came from.
+    A document cannot set one, since the platform runs the code that it finds there.
+    """
     resources = [
-        read_document(each, f"resources[{number}]") for number, each in enumerate(documents)
+        each if isinstance(each, Resource) else _without_origin(each, number)
+        for number, each in enumerate(documents)
     ]
     current = _current(platform)
     placed = [replace(each, project=home_of(each, {})) for each in resources]
@@ -32,9 +37,11 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
     former, named = _former(platform, who), []
     for resource in with_own_names(placed, current.values(), who, former):
         known = current.get(resource.address)
-        named.append(replace(resource, origin=known.origin if known else ""))
+        named.append(replace(resource, origin=resource.origin or (known.origin if known else "")))
         if known is not None:
             refuse_without(who, Role.VIEWER, home_of(known, {}))
+    if who.may(Role.OPERATOR, EVERYWHERE):
+        return named
     _refuse_addresses(platform, who, named)
     applied = [*former, *current.values()]
     reach = Reach([*current.values(), *named], tables=platform.tables(), applied=applied)
@@ -47,6 +54,10 @@ def wanted_resources(platform: Platform, who: Identity, documents: Sequence[Any]
                     "Check its tables and references, or ask an operator to apply it.",
                 )
     return named
+
+
+def _without_origin(document: Any, number: int) -> Resource:
+    return replace(read_document(document, f"resources[{number}]"), origin="")
 
 
 def _former(platform: Platform, who: Identity) -> list[Resource]:
@@ -64,7 +75,7 @@ def _refuse_addresses(platform: Platform, who: Identity, resources: Sequence[Res
         place.strip() for place in platform.settings.lake.outside.split(",") if place.strip()
     ]
     for address in set[str]().union(*map(addresses_read, resources)):
-        if not who.may(Role.OPERATOR, EVERYWHERE) and not is_within(address, allowed):
+        if not is_within(address, allowed):
             raise Forbidden(
                 f"{who.name} may not read {address}",
                 "An operator can apply it, or add the place to the setting lake.outside.",
@@ -78,6 +89,8 @@ def _current(platform: Platform) -> dict[str, Resource]:
 
 def authorize_change(platform: Platform, who: Identity, change: PlannedChange) -> None:
     """Raises Forbidden if a caller may not make one of the changes."""
+    if who.may(Role.OPERATOR, EVERYWHERE):
+        return
     current = _current(platform)
     resources = {resource.address: resource for resource in change.resources}
     with platform.gallery() as gallery:

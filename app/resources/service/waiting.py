@@ -6,16 +6,18 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from tondo.app.catalog.results import (
+    ResourceDocument,
+)
 from tondo.app.diagnostics.service.status import is_leaving
 from tondo.app.errors import NotFound, Unavailable
 
-Document = Mapping[str, Any]
 DELETED = "deleted"
 _POLL_SECONDS = 0.5
 
 
 def wait_for(
-    look: Callable[[], Document], condition: str, timeout_s: float, *or_these: str
+    look: Callable[[], ResourceDocument], condition: str, timeout_s: float, *or_these: str
 ) -> None:
     """Returns when the resource is in that phase, or the condition holds, or one of the others.
 
@@ -33,7 +35,9 @@ def wait_for(
 
 
 def wait_until_deleted(
-    look: Callable[[], Document], rows: Callable[[], Iterable[Document]], timeout_s: float
+    look: Callable[[], ResourceDocument],
+    rows: Callable[[], Iterable[Mapping[str, Any]]],
+    timeout_s: float,
 ) -> None:
     """Returns when a resource does not exist, and a deployment's model no longer answers.
 
@@ -61,7 +65,7 @@ def wait_until_deleted(
         time.sleep(_POLL_SECONDS)
 
 
-def _holds(resource: Document, condition: str) -> bool:
+def _holds(resource: ResourceDocument, condition: str) -> bool:
     status, name = resource["status"], condition.lower()
     if status["observedGeneration"] < resource["metadata"]["generation"] and status["phase"]:
         return False
@@ -69,7 +73,7 @@ def _holds(resource: Document, condition: str) -> bool:
     return name in (status["phase"].lower(), *conditions)
 
 
-def _still_waiting(resource: Document, condition: str, timeout: float) -> Unavailable:
+def _still_waiting(resource: ResourceDocument, condition: str, timeout: float) -> Unavailable:
     address, status = f"{resource['kind']}/{resource['metadata']['name']}", resource["status"]
     ready = next((each for each in status["conditions"] if each["type"] == "Ready"), None)
     message = f": {ready['message']}" if ready and ready["message"] else ""
