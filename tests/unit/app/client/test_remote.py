@@ -39,7 +39,7 @@ from tondo.serving.web.problem import headers_of, status_of
 from tondo.training.gallery import Lineage, ModelVersion
 
 LISTING = {
-    "module": "models",
+    "module": "tondo.app.models.operations",
     "operation": "versions",
     "arguments": {},
     "who": {"name": "me", "roles": {"*": 4}, "project": ""},
