@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Iterator
-from functools import cache, wraps
+from functools import cache
+from types import FunctionType
 from typing import Any
 
 import pytest
@@ -41,6 +42,11 @@ def _dropped_keys(original: Any, validated: Any, path: str = "") -> Iterator[str
             yield from _dropped_keys(before, after, f"{path}[]")
 
 
+def _as_generated(function):
+    """A copy without a module, since Tondo blames errors on any test file in their traceback."""
+    return FunctionType(function.__code__, {}, closure=function.__closure__)
+
+
 @pytest.fixture(scope="session")
 def _type_errors() -> Iterator[set[str]]:
     """Collects mismatches instead of raising them, since commands and routes catch exceptions."""
@@ -57,7 +63,7 @@ def _type_errors() -> Iterator[set[str]]:
         return result
 
     def checked(method):
-        return wraps(method)(lambda op, *a, **k: check(op.function, method(op, *a, **k)))
+        return _as_generated(lambda op, *a, **k: check(op.function, method(op, *a, **k)))
 
     run_endpoint = routing.run_endpoint_function
 
@@ -67,7 +73,7 @@ def _type_errors() -> Iterator[set[str]]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Operation, "__call__", checked(Operation.__call__))
         patch.setattr(Operation, "run", checked(Operation.run))
-        patch.setattr(routing, "run_endpoint_function", run_checked)
+        patch.setattr(routing, "run_endpoint_function", _as_generated(run_checked))
         yield errors
 
 
