@@ -66,7 +66,7 @@ def upgrade(db: Connection, now: int) -> None:
 
     One more event ends them, with the digests of all resources as they are now.
     """
-    if db.execute("PRAGMA user_version").fetchone()[0] >= FORMAT:
+    if db.format_version() >= FORMAT:
         return
     if not _is_chained(db):
         db.execute("ALTER TABLE events ADD COLUMN previous TEXT")
@@ -81,7 +81,7 @@ def upgrade(db: Connection, now: int) -> None:
             db.execute(query, (last.previous, last.hash, e.position))
         data = {"resources": _digests(db)}
         append(db, "Catalog", "events", at=now, action=SEAL, actor="", generation=0, data=data)
-    db.execute(f"PRAGMA user_version = {FORMAT}")
+    db.set_format_version(FORMAT)
 
 
 def verify(db: Connection) -> Verified:

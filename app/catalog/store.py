@@ -19,14 +19,7 @@ from tondo.app.catalog.resources import Resource, Status, Stored, is_same_elsewh
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.system.clock import Clock
 from tondo.features.values.naming import did_you_mean
-from tondo.training.gallery.database import (
-    NO_LIMIT,
-    Connection,
-    Database,
-    copy_store,
-    snapshot,
-    transaction,
-)
+from tondo.training.gallery.database import NO_LIMIT, Connection, Database, copy_store
 from tondo.training.gallery.database_file import database_at
 
 _SCHEMA = """
@@ -221,7 +214,7 @@ class Catalog:
     @contextmanager
     def together(self) -> Iterator[None]:
         """Within this, changes are written to the disk at the end, all or none."""
-        with self._reading(), nullcontext() if self._db.in_transaction else transaction(self._db):
+        with self._reading(), nullcontext() if self._db.in_transaction else self._db.transaction():
             yield
 
     def set_status(
@@ -304,7 +297,7 @@ class Catalog:
 
     def verify(self) -> Verified:
         """Raises DamagedData if the record of changes was altered, or a resource without it."""
-        with self._reading(), snapshot(self._db):
+        with self._reading(), self._db.snapshot():
             return verify(self._db)
 
     def replaced(self, kind: str) -> tuple[Resource, ...]:

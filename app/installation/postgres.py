@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 from uuid import uuid4
@@ -16,7 +16,7 @@ from psycopg import pq
 from tondo.app.errors import BadInput, Conflict, Unavailable
 from tondo.app.installation.postgres_dialect import FOUNDATION, spelled
 from tondo.app.installation.postgres_link import Link, connected, lent
-from tondo.training.gallery.database import Connection, Database, Rows, Upgrade, transaction
+from tondo.training.gallery.database import Connection, Database, Rows, Upgrade
 from tondo.training.gallery.database_file import empty_tables
 
 _TAKEOVER_S = 9.0
@@ -57,7 +57,7 @@ class PostgresSchema(Database):
     def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
         db = _OnlyWriter(self)
         try:
-            with transaction(db):
+            with db.transaction():
                 if not _is_created(db):
                     db.run(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {FOUNDATION}".encode())
                 db.run(spelled(schema))
@@ -118,17 +118,7 @@ class _Session(Connection):
         return self._is_inside  # also if its session was lost
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
-        """Runs a statement that is written for SQLite."""
-        if sql == "BEGIN IMMEDIATE" and not self._may_write:
-            raise Unavailable(f"{self._place} was opened only to read")
-        try:
-            cursor = self._ask(lambda link: link.execute(spelled(sql), values))
-        finally:
-            if sql in ("COMMIT", "ROLLBACK"):
-                self._is_inside = False
-        if sql.startswith("BEGIN"):
-            self._is_inside = True
-        return cursor
+        return self._ask(lambda link: link.execute(spelled(sql), values))
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> psycopg.Cursor[Any]:
         values = list(rows)
@@ -140,6 +130,23 @@ class _Session(Connection):
 
         return self._ask(ask)
 
+    def transaction(self) -> AbstractContextManager[None]:
+        raise Unavailable(f"{self._place} was opened only to read")
+
+    @contextmanager
+    def snapshot(self) -> Iterator[None]:
+        self._begin("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
+        try:
+            yield
+        finally:
+            self._end("ROLLBACK")
+
+    def format_version(self) -> int:
+        return int(_only(self.execute("SELECT format FROM about")))
+
+    def set_format_version(self, version: int) -> None:
+        self.execute("UPDATE about SET format = ?", (version,))
+
     def run(self, script: bytes) -> None:
         """Runs a script that is written for PostgreSQL."""
         self._ask(lambda link: link.execute(script))
@@ -147,6 +154,17 @@ class _Session(Connection):
     def close(self) -> None:
         """Gives the connection back."""
         self._place.give_back(self._link)
+
+    def _begin(self, sql: str) -> psycopg.Cursor[Any]:
+        cursor = self.execute(sql)
+        self._is_inside = True  # set afterwards, so that BEGIN itself can reconnect
+        return cursor
+
+    def _end(self, sql: str) -> None:
+        try:
+            self.execute(sql)
+        finally:
+            self._is_inside = False
 
     def _ask(self, ask: Callable[[Link], _Result]) -> _Result:
         with _errors():
@@ -177,12 +195,18 @@ class _OnlyWriter(_Session):
         self._mark = uuid4().hex
         super().__init__(place)
 
-    def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
-        cursor = super().execute(sql, values)
-        if sql == "BEGIN IMMEDIATE" and cursor.nextset() and _only(cursor) != self._mark:
-            super().execute("ROLLBACK")
-            raise lent()
-        return cursor
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        # Sending both statements together saves a round trip.
+        cursor = self._begin("BEGIN; SELECT current_setting('tondo.writer', true)")
+        try:
+            if cursor.nextset() and _only(cursor) != self._mark:
+                raise lent()
+            yield
+        except BaseException:
+            self._end("ROLLBACK")
+            raise
+        self._end("COMMIT")
 
     def begin_term(self, who: str) -> None:
         """Says who writes from now on."""

@@ -10,10 +10,6 @@ _SPELLINGS = [
     (r"\?", r"%s"),
     (r"CAST\((\w+) AS TEXT\)", r"convert_from(\1, 'UTF8')"),
     (r"CAST\((\w+) AS BLOB\)", r"\1"),
-    (r"^BEGIN$", r"BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY"),
-    (r"^BEGIN IMMEDIATE$", r"BEGIN; SELECT current_setting('tondo.writer', true)"),
-    (r"PRAGMA user_version = (\d+)", r"UPDATE about SET format = \1"),
-    (r"PRAGMA user_version", r"SELECT format FROM about"),
 ]
 _TABLES = [
     (

@@ -410,7 +410,7 @@ def kill_at(sql):
     if sql.startswith(statement):
         os.kill(os.getpid(), signal.SIGKILL)
 
-gallery._db.set_trace_callback(kill_at)
+gallery._db.driver.set_trace_callback(kill_at)
 print(gallery.create(draft).version, flush=True)
 """
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from tondo.features.errors import Conflict
@@ -32,7 +32,7 @@ class Rows(Protocol):
 
 
 class Connection(Protocol):
-    """What stores use of ``sqlite3.Connection``; each statement outside a transaction is one."""
+    """A connection to a store's database. Outside a transaction, each statement autocommits."""
 
     @property
     def in_transaction(self) -> bool:
@@ -40,11 +40,27 @@ class Connection(Protocol):
         ...
 
     def execute(self, sql: str, values: Sequence[Any] = ..., /) -> Rows:
-        """Runs a statement. ``BEGIN IMMEDIATE`` begins to write, ``BEGIN`` reads a snapshot."""
+        """Runs a statement."""
         ...
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Rows:
         """Runs a statement for each row."""
+        ...
+
+    def transaction(self) -> AbstractContextManager[None]:
+        """Commits the block atomically, or rolls it back on an error. Cannot be nested."""
+        ...
+
+    def snapshot(self) -> AbstractContextManager[None]:
+        """Runs the block in a read transaction that does not see concurrent writes."""
+        ...
+
+    def format_version(self) -> int:
+        """The version of the store's format, or 0 if none has been set."""
+        ...
+
+    def set_format_version(self, version: int) -> None:
+        """Records the version of the store's format as part of the current transaction."""
         ...
 
     def close(self) -> None:
@@ -95,27 +111,3 @@ def copy_store(source: Connection, target: Connection, record: str, tables: Iter
             marks = ", ".join("?" * len(rows[0]))
             target.executemany(f"INSERT INTO {table} VALUES ({marks})", rows)
     return True
-
-
-@contextmanager
-def transaction(db: Connection) -> Iterator[None]:
-    """Commits the block atomically, or rolls it back on an error."""
-    db.execute("BEGIN IMMEDIATE")
-    try:
-        yield
-        db.execute("COMMIT")
-    except BaseException:
-        if db.in_transaction:
-            db.execute("ROLLBACK")
-        raise
-
-
-@contextmanager
-def snapshot(db: Connection) -> Iterator[None]:
-    """Hides from the block what others write meanwhile."""
-    db.execute("BEGIN")
-    try:
-        yield
-    finally:
-        if db.in_transaction:
-            db.execute("ROLLBACK")

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
+from typing import Any
 
-from tondo.training.gallery.database import Connection, Database, Upgrade, transaction
+from tondo.training.gallery.database import Connection, Database, Rows, Upgrade
 from tondo.training.gallery.lock import WriterLock
 
 _PATIENCE_S = 10.0
-_Connected = TypeVar("_Connected", bound=sqlite3.Connection)
 
 
 def database_at(place: Path | Database) -> Database:
@@ -19,13 +20,51 @@ def database_at(place: Path | Database) -> Database:
     return SqliteFile(place) if isinstance(place, Path) else place
 
 
-class _Writer(sqlite3.Connection):
-    """Holds the lock of the only writer."""
+class _SqliteConnection(Connection):
+    """A connection to SQLite. A writer's connection holds ``lock`` until it is closed."""
 
-    lock: WriterLock | None = None
+    def __init__(self, uri: str) -> None:
+        self.lock: WriterLock | None = None
+        self.driver = sqlite3.connect(
+            uri, timeout=_PATIENCE_S, isolation_level=None, check_same_thread=False, uri=True
+        )
+
+    @property
+    def in_transaction(self) -> bool:
+        return self.driver.in_transaction
+
+    def execute(self, sql: str, values: Sequence[Any] = (), /) -> Rows:
+        return self.driver.execute(sql, values)
+
+    def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Rows:
+        return self.driver.executemany(sql, rows)
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        self.driver.execute("BEGIN IMMEDIATE")
+        try:
+            yield
+            self.driver.execute("COMMIT")
+        except BaseException:
+            self.driver.rollback()
+            raise
+
+    @contextmanager
+    def snapshot(self) -> Iterator[None]:
+        self.driver.execute("BEGIN")
+        try:
+            yield
+        finally:
+            self.driver.rollback()
+
+    def format_version(self) -> int:
+        return int(self.driver.execute("PRAGMA user_version").fetchone()[0])
+
+    def set_format_version(self, version: int) -> None:
+        self.driver.execute(f"PRAGMA user_version = {version:d}")  # pragmas take no parameters
 
     def close(self) -> None:
-        super().close()
+        self.driver.close()
         if self.lock is not None:
             self.lock.release()
             self.lock = None
@@ -45,7 +84,7 @@ class MemoryDatabase(Database):
 
     def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
         db = empty_tables(schema)
-        with transaction(db):
+        with db.transaction():
             upgrade(db)
         return db
 
@@ -65,16 +104,16 @@ class SqliteFile(Database):
     def exists(self) -> bool:
         return self.path.exists()
 
-    def reader(self, schema: str) -> sqlite3.Connection:
+    def reader(self, schema: str) -> Connection:
         if not self.exists():
             return empty_tables(schema)
-        return _connected(f"{self.path.absolute().as_uri()}?mode=ro", sqlite3.Connection)
+        return _SqliteConnection(f"{self.path.absolute().as_uri()}?mode=ro")
 
     def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
         lock = WriterLock(self.path.with_suffix(".lock"), who)
         try:
             db = self._opened(schema)
-            with transaction(db):
+            with db.transaction():
                 upgrade(db)
         except BaseException:
             lock.release()
@@ -86,27 +125,16 @@ class SqliteFile(Database):
         lock = self.path.with_suffix(".lock")
         return lock.read_text().strip() if lock.exists() else ""
 
-    def _opened(self, schema: str) -> _Writer:
-        db = _connected(self.path.absolute().as_uri(), _Writer)
+    def _opened(self, schema: str) -> _SqliteConnection:
+        db = _SqliteConnection(self.path.absolute().as_uri())
         db.execute("PRAGMA journal_mode = WAL")
         db.execute("PRAGMA synchronous = FULL")
-        db.executescript(schema)
+        db.driver.executescript(schema)
         return db
 
 
-def empty_tables(schema: str) -> sqlite3.Connection:
+def empty_tables(schema: str) -> Connection:
     """What a reader finds before anything was written."""
-    db = _connected(":memory:", sqlite3.Connection)
-    db.executescript(schema)
+    db = _SqliteConnection(":memory:")
+    db.driver.executescript(schema)
     return db
-
-
-def _connected(uri: str, kind: type[_Connected]) -> _Connected:
-    return sqlite3.connect(
-        uri,
-        timeout=_PATIENCE_S,
-        isolation_level=None,
-        check_same_thread=False,
-        factory=kind,
-        uri=True,
-    )

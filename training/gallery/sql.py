@@ -21,14 +21,7 @@ from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound, Una
 from tondo.features.system.clock import Clock
 from tondo.training.gallery import index
 from tondo.training.gallery.audit import AuditEntry, next_entry, recorded_state, verify_chain
-from tondo.training.gallery.database import (
-    NO_LIMIT,
-    Connection,
-    Database,
-    copy_store,
-    snapshot,
-    transaction,
-)
+from tondo.training.gallery.database import NO_LIMIT, Connection, Database, copy_store
 from tondo.training.gallery.database_file import MemoryDatabase, database_at
 from tondo.training.gallery.model_version import (
     AliasMove,
@@ -364,7 +357,7 @@ class SqlGallery(Gallery, Audit):
             return int(self._db.execute("SELECT max(position) FROM audit").fetchone()[0] or 0)
 
     def verify(self) -> int:
-        with self._reading(), snapshot(self._db):
+        with self._reading(), self._db.snapshot():
             entries = self.entries()
             count, recorded, stored = verify_chain(entries), recorded_state(entries), self._state()
         for kind, name in recorded.keys() | stored.keys():
@@ -445,7 +438,7 @@ class SqlGallery(Gallery, Audit):
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
-        with self._mutex, self._errors(), transaction(self._db):
+        with self._mutex, self._errors(), self._db.transaction():
             yield
 
     @contextmanager
@@ -499,11 +492,11 @@ def _upgrade(db: Connection) -> None:
         for table in _INDEX:
             db.execute(table.format(schema="main"))
         fill_index(db)
-        db.execute(f"PRAGMA user_version = {_FORMAT}")
+        db.set_format_version(_FORMAT)
 
 
 def _has_index(db: Connection) -> bool:
-    return bool(db.execute("PRAGMA user_version").fetchone()[0] >= _FORMAT)
+    return db.format_version() >= _FORMAT
 
 
 def fill_index(db: Connection) -> None:
