@@ -9,6 +9,7 @@ from typing import Any
 
 import orjson
 
+from tondo.app.catalog.schema import RESOURCE_BYTES
 from tondo.app.errors import DamagedData
 from tondo.training.gallery.audit import AuditEntry, next_entry, verify_chain
 from tondo.training.gallery.database import Connection
@@ -128,7 +129,7 @@ def _recorded(db: Connection) -> dict[str, str]:
 
 
 def _digests(db: Connection) -> dict[str, str]:
-    rows = db.execute("SELECT kind || '/' || name, CAST(resource AS BLOB) FROM resources")
+    rows = db.execute(f"SELECT kind || '/' || name, {RESOURCE_BYTES[db.dialect]} FROM resources")
     return {address: digest(resource) for address, resource in rows}
 
 

@@ -16,22 +16,13 @@ from tondo.app.catalog.changes import Delete, Put
 from tondo.app.catalog.documents import resource_data, resource_from, status_data, status_from
 from tondo.app.catalog.event_chain import CONTENT, Verified, append, digest, upgrade, verify
 from tondo.app.catalog.resources import Resource, Status, Stored, is_same_elsewhere
+from tondo.app.catalog.schema import SCHEMA, STATUS_PHASE
 from tondo.app.errors import Conflict, DamagedData, NotFound, Unavailable
 from tondo.features.system.clock import Clock
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery.database import NO_LIMIT, Connection, Database, copy_store
 from tondo.training.gallery.database_file import database_at
 
-_SCHEMA = """
-CREATE TABLE IF NOT EXISTS resources (
-    kind TEXT, name TEXT, generation INTEGER, version INTEGER, created INTEGER, updated INTEGER,
-    resource BLOB, status BLOB, PRIMARY KEY (kind, name)) WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS events (
-    position INTEGER PRIMARY KEY AUTOINCREMENT, at INTEGER, kind TEXT, name TEXT, action TEXT,
-    actor TEXT, generation INTEGER, data BLOB, previous TEXT, hash TEXT);
-CREATE INDEX IF NOT EXISTS events_of ON events (kind, name, position);
-CREATE INDEX IF NOT EXISTS by_age ON resources (kind, created);
-"""
 _WAS, _WORDED = "was", "worded"
 """The keys in an event's data of the resource that it replaced or removed.
 
@@ -90,9 +81,9 @@ class Catalog:
         database = database_at(path)
         try:
             if read_only:
-                self._db = database.reader(_SCHEMA)
+                self._db = database.reader(SCHEMA)
             else:
-                self._db = database.writer(_SCHEMA, who, lambda db: upgrade(db, clock.now()))
+                self._db = database.writer(SCHEMA, who, lambda db: upgrade(db, clock.now()))
         except sqlite3.Error as error:
             raise Unavailable(f"the catalog {database} cannot be opened: {error}") from error
 
@@ -183,7 +174,7 @@ class Catalog:
     def in_phase(self, kind: str, *phases: str) -> tuple[Stored, ...]:
         """The resources of a kind in one of these phases, by name."""
         chosen = (
-            "WHERE kind = ? AND json_extract(CAST(status AS TEXT), '$.phase')"
+            f"WHERE kind = ? AND {STATUS_PHASE[self._db.dialect]}"
             f" IN ({', '.join('?' * len(phases))}) ORDER BY name"
         )
         return self._select(chosen, kind, *phases)
@@ -399,8 +390,8 @@ def copy_catalog(source: Database, target: Database, clock: Clock) -> None:
         upgrade(db, clock.now())
 
     who = "the copy of a catalog"
-    with Catalog(source, clock, who=who), closing(source.reader(_SCHEMA)) as former:
-        target.writer(_SCHEMA, who, copy).close()
+    with Catalog(source, clock, who=who), closing(source.reader(SCHEMA)) as former:
+        target.writer(SCHEMA, who, copy).close()
 
 
 def _next(before: Stored | None, resource: Resource, now: int) -> Stored:

@@ -16,7 +16,7 @@ from psycopg import pq
 from tondo.app.errors import BadInput, Conflict, Unavailable
 from tondo.app.installation.postgres_dialect import FOUNDATION, spelled
 from tondo.app.installation.postgres_link import Link, connected, lent
-from tondo.training.gallery.database import Connection, Database, Rows, Upgrade
+from tondo.training.gallery.database import Connection, Database, DialectSql, Rows, Upgrade
 from tondo.training.gallery.database_file import empty_tables
 
 _TAKEOVER_S = 9.0
@@ -51,16 +51,16 @@ class PostgresSchema(Database):
                     self._seen.append(True)
         return bool(self._seen)
 
-    def reader(self, schema: str) -> Connection:
+    def reader(self, schema: DialectSql) -> Connection:
         return _Session(self) if self.exists() else empty_tables(schema)
 
-    def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
+    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
         db = _OnlyWriter(self)
         try:
             with db.transaction():
                 if not _is_created(db):
                     db.run(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {FOUNDATION}".encode())
-                db.run(spelled(schema))
+                db.run(schema["postgres"].encode())
                 upgrade(db)
                 db.begin_term(f"{who} (process {os.getpid()} on {socket.gethostname()})")
         except BaseException:
@@ -102,6 +102,7 @@ def _is_created(db: Connection) -> bool:
 class _Session(Connection):
     """Connects again after an outage, but never within a transaction."""
 
+    dialect = "postgres"
     _may_write = False
 
     def __init__(self, place: PostgresSchema) -> None:

@@ -8,27 +8,6 @@ from functools import cache
 _SPELLINGS = [
     (r"%", r"%%"),
     (r"\?", r"%s"),
-    (r"CAST\((\w+) AS TEXT\)", r"convert_from(\1, 'UTF8')"),
-    (r"CAST\((\w+) AS BLOB\)", r"\1"),
-]
-_TABLES = [
-    (
-        r"CREATE TABLE IF NOT EXISTS (\w+) \(\s*(\w+) INTEGER PRIMARY KEY AUTOINCREMENT([^;]*);",
-        r"""CREATE TABLE IF NOT EXISTS \1 (\2 INTEGER PRIMARY KEY DEFAULT next_number('\1')\3;
-        CREATE OR REPLACE TRIGGER \1_numbered AFTER INSERT ON \1 FOR EACH ROW
-        EXECUTE FUNCTION keep_number('\2');""",
-    ),
-    (
-        r"CREATE TRIGGER IF NOT EXISTS (.*?) BEGIN SELECT RAISE\(ABORT, ('.*?')\); END;",
-        r"CREATE OR REPLACE TRIGGER \1 FOR EACH ROW EXECUTE FUNCTION refuse(\2);",
-    ),
-    (r"\b(main|temp)\.", r""),
-    (r" WITHOUT ROWID", r""),
-    (r"\bINTEGER\b", r"BIGINT"),
-    (r"\bBLOB\b", r"BYTEA"),
-    # Texts are sorted by their bytes, as SQLite does; a column without a type has sortable ones.
-    (r"\bvalue NOT NULL", r"value TEXT NOT NULL"),
-    (r"\bTEXT\b", r'TEXT COLLATE "C"'),
 ]
 
 FOUNDATION = """
@@ -81,6 +60,6 @@ format, and who was the last only writer, with a number that grows with each.
 @cache
 def spelled(sql: str) -> bytes:
     """A statement as PostgreSQL takes it; scripts that create tables have no values."""
-    for pattern, spelling in _TABLES if sql.lstrip().startswith("CREATE") else _SPELLINGS:
+    for pattern, spelling in _SPELLINGS:
         sql = re.sub(pattern, spelling, sql)
     return sql.encode()

@@ -33,8 +33,10 @@ from tondo.training.gallery import (
     aliases_of,
     having,
 )
-from tondo.training.gallery.database import Database
+from tondo.training.gallery.database import Database, DialectSql
 from tondo.training.gallery.sql import SqlGallery
+
+NO_TABLES = DialectSql(sqlite="SELECT 1", postgres="SELECT 1")
 
 
 @pytest.fixture
@@ -345,7 +347,7 @@ def test_storage_refuses_to_change_the_past(
         gallery.create(draft())
         gallery.move_alias(FAMILY, "champion", 1, None)
     with pytest.raises((sqlite3.IntegrityError, psycopg.Error), match="append-only"):
-        database.writer("SELECT 1", "a test", lambda db: db.execute(f"DELETE FROM {table}"))
+        database.writer(NO_TABLES, "a test", lambda db: db.execute(f"DELETE FROM {table}"))
 
 
 TAMPERING = [

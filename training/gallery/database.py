@@ -1,15 +1,24 @@
-"""The port to the database of a store: a SQLite file, or a server that takes the same SQL."""
+"""The port to the database of a store: a SQLite file or a PostgreSQL schema."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Protocol
+from typing import Any, Literal, Protocol, TypedDict
 
 from tondo.features.errors import Conflict
 
 NO_LIMIT = 2**63 - 1
 """The ``LIMIT`` of a query for all rows."""
+
+Dialect = Literal["sqlite", "postgres"]
+
+
+class DialectSql(TypedDict):
+    """A script, statement or expression that is written separately for each database."""
+
+    sqlite: str
+    postgres: str
 
 
 class Rows(Protocol):
@@ -33,6 +42,9 @@ class Rows(Protocol):
 
 class Connection(Protocol):
     """A connection to a store's database. Outside a transaction, each statement autocommits."""
+
+    dialect: Dialect
+    """Selects the variant of a ``DialectSql`` to run on this connection."""
 
     @property
     def in_transaction(self) -> bool:
@@ -78,11 +90,11 @@ class Database(Protocol):
         """Whether anything was ever written."""
         ...
 
-    def reader(self, schema: str) -> Connection:
+    def reader(self, schema: DialectSql) -> Connection:
         """A connection that only reads; it finds empty tables if nothing was ever written."""
         ...
 
-    def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
+    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
         """The connection of the only writer, after ``upgrade`` in a transaction.
 
         Raises Conflict with the name of the holder if there is another one.

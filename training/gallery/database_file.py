@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tondo.training.gallery.database import Connection, Database, Rows, Upgrade
+from tondo.training.gallery.database import Connection, Database, DialectSql, Rows, Upgrade
 from tondo.training.gallery.lock import WriterLock
 
 _PATIENCE_S = 10.0
@@ -22,6 +22,8 @@ def database_at(place: Path | Database) -> Database:
 
 class _SqliteConnection(Connection):
     """A connection to SQLite. A writer's connection holds ``lock`` until it is closed."""
+
+    dialect = "sqlite"
 
     def __init__(self, uri: str) -> None:
         self.lock: WriterLock | None = None
@@ -79,10 +81,10 @@ class MemoryDatabase(Database):
     def exists(self) -> bool:
         return True
 
-    def reader(self, schema: str) -> Connection:
+    def reader(self, schema: DialectSql) -> Connection:
         return empty_tables(schema)
 
-    def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
+    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
         db = empty_tables(schema)
         with db.transaction():
             upgrade(db)
@@ -104,12 +106,12 @@ class SqliteFile(Database):
     def exists(self) -> bool:
         return self.path.exists()
 
-    def reader(self, schema: str) -> Connection:
+    def reader(self, schema: DialectSql) -> Connection:
         if not self.exists():
             return empty_tables(schema)
         return _SqliteConnection(f"{self.path.absolute().as_uri()}?mode=ro")
 
-    def writer(self, schema: str, who: str, upgrade: Upgrade) -> Connection:
+    def writer(self, schema: DialectSql, who: str, upgrade: Upgrade) -> Connection:
         lock = WriterLock(self.path.with_suffix(".lock"), who)
         try:
             db = self._opened(schema)
@@ -125,16 +127,16 @@ class SqliteFile(Database):
         lock = self.path.with_suffix(".lock")
         return lock.read_text().strip() if lock.exists() else ""
 
-    def _opened(self, schema: str) -> _SqliteConnection:
+    def _opened(self, schema: DialectSql) -> _SqliteConnection:
         db = _SqliteConnection(self.path.absolute().as_uri())
         db.execute("PRAGMA journal_mode = WAL")
         db.execute("PRAGMA synchronous = FULL")
-        db.driver.executescript(schema)
+        db.driver.executescript(schema["sqlite"])
         return db
 
 
-def empty_tables(schema: str) -> Connection:
+def empty_tables(schema: DialectSql) -> Connection:
     """What a reader finds before anything was written."""
     db = _SqliteConnection(":memory:")
-    db.driver.executescript(schema)
+    db.driver.executescript(schema["sqlite"])
     return db

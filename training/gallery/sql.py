@@ -33,6 +33,7 @@ from tondo.training.gallery.model_version import (
     to_data,
 )
 from tondo.training.gallery.port import Audit, Gallery
+from tondo.training.gallery.schema import CONTENT_BYTES, SCHEMA, create_format_2_tables
 from tondo.training.gallery.search import FIELDS, Search, check_names, check_search
 
 _FORMAT = 2
@@ -45,54 +46,6 @@ _VERSIONS = """SELECT content,
 FROM versions v"""
 _ONE = "WHERE family = ? AND version = ?"
 _MOVES = "SELECT family, alias, target, previous, at, actor, reason FROM alias_moves"
-_TABLES = """
-CREATE TABLE IF NOT EXISTS versions (
-    family TEXT NOT NULL, version INTEGER NOT NULL, digest TEXT NOT NULL, run TEXT NOT NULL,
-    created_at INTEGER NOT NULL, content BLOB NOT NULL, PRIMARY KEY (family, version));
-CREATE UNIQUE INDEX IF NOT EXISTS versions_by_run ON versions (family, run) WHERE run != '';
-CREATE TABLE IF NOT EXISTS aliases (
-    family TEXT NOT NULL, alias TEXT NOT NULL, version INTEGER NOT NULL,
-    PRIMARY KEY (family, alias));
-CREATE TABLE IF NOT EXISTS alias_moves (
-    position INTEGER PRIMARY KEY, family TEXT NOT NULL, alias TEXT NOT NULL, target INTEGER,
-    previous INTEGER, at INTEGER NOT NULL, actor TEXT NOT NULL, reason TEXT NOT NULL);
-CREATE INDEX IF NOT EXISTS alias_moves_by_family ON alias_moves (family, alias, at);
-CREATE TABLE IF NOT EXISTS audit (
-    position INTEGER PRIMARY KEY, at INTEGER NOT NULL, actor TEXT NOT NULL, action TEXT NOT NULL,
-    subject TEXT NOT NULL, data BLOB NOT NULL, previous TEXT NOT NULL, hash TEXT NOT NULL);
-"""
-
-_INDEX = (
-    """CREATE TABLE {schema}.labels (
-    family TEXT NOT NULL, version INTEGER NOT NULL, name TEXT NOT NULL, value TEXT NOT NULL,
-    PRIMARY KEY (family, version, name)) WITHOUT ROWID""",
-    """CREATE TABLE {schema}.pruned (
-    family TEXT NOT NULL, version INTEGER NOT NULL, at INTEGER NOT NULL,
-    PRIMARY KEY (family, version)) WITHOUT ROWID""",
-    """CREATE TABLE {schema}.entries (
-    id INTEGER PRIMARY KEY, family TEXT NOT NULL, version INTEGER NOT NULL,
-    UNIQUE (family, version))""",
-    """CREATE TABLE {schema}.facts (
-    name TEXT NOT NULL, value NOT NULL, id INTEGER NOT NULL,
-    PRIMARY KEY (name, value, id)) WITHOUT ROWID""",
-    "CREATE INDEX {schema}.facts_by_version ON facts (id, name, value)",
-)
-"""The tables that format 2 has besides those of format 1."""
-_IMMUTABLE = ("versions", "alias_moves", "audit")
-_UNREAD = ("metrics", "lineage")
-"""The tables that earlier releases filled with what is also in the content of the versions."""
-_SCHEMA = "\n".join(
-    [
-        _TABLES,
-        *(
-            f"CREATE TRIGGER IF NOT EXISTS {table}_no_{change.lower()} BEFORE {change} ON {table} "
-            f"BEGIN SELECT RAISE(ABORT, '{table} is append-only'); END;"
-            for table in _IMMUTABLE
-            for change in ("UPDATE", "DELETE")
-        ),
-        *(f"DROP TABLE IF EXISTS {table};" for table in _UNREAD),
-    ]
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +88,7 @@ class SqlGallery(Gallery, Audit):
         self._mutex = threading.RLock()
         self._waiting = deque[_Waiting]()
         with self._errors():
-            self._db = self._reader() if read_only else self._place.writer(_SCHEMA, who, _upgrade)
+            self._db = self._reader() if read_only else self._place.writer(SCHEMA, who, _upgrade)
             self._is_indexed = _has_index(self._db)
 
     def __enter__(self) -> SqlGallery:
@@ -153,10 +106,9 @@ class SqlGallery(Gallery, Audit):
         if not self._place.exists():
             what = f"there is no model registry at {self._place}"
             raise NotFound(what, "Train a model: tondo train MODEL.")
-        db = self._place.reader(_SCHEMA)
+        db = self._place.reader(SCHEMA)
         if not _has_index(db):
-            for table in _INDEX:
-                db.execute(table.format(schema="temp"))
+            create_format_2_tables(db, read_only=True)
         return db
 
     def create(self, draft: ModelVersion) -> ModelVersion:
@@ -371,7 +323,7 @@ class SqlGallery(Gallery, Audit):
     def _state(self) -> dict[tuple[str, Any], Any]:
         """What ``recorded_state`` says, as it is in the tables."""
         state: dict[tuple[str, Any], Any] = {}
-        query = "SELECT family, version, CAST(content AS BLOB) FROM versions"
+        query = f"SELECT family, version, {CONTENT_BYTES[self._db.dialect]} FROM versions"
         for family, number, content in self._db.execute(query):
             state["version", f"{family}:{number}"] = hashlib.sha256(content).hexdigest()
         for family, alias, number in self._db.execute("SELECT family, alias, version FROM aliases"):
@@ -478,8 +430,8 @@ def copy_gallery(source: Database, target: Database, clock: Clock) -> None:
             fill_index(db)
 
     who = "the copy of a registry"
-    with SqlGallery(source, clock, who=who), closing(source.reader(_SCHEMA)) as theirs:
-        target.writer(_SCHEMA, who, copy).close()
+    with SqlGallery(source, clock, who=who), closing(source.reader(SCHEMA)) as theirs:
+        target.writer(SCHEMA, who, copy).close()
 
 
 _COPIED = ("versions", "aliases", "alias_moves", "labels", "pruned")
@@ -489,8 +441,7 @@ _COPIED = ("versions", "aliases", "alias_moves", "labels", "pruned")
 def _upgrade(db: Connection) -> None:
     """Indexes the versions of a database of format 1."""
     if not _has_index(db):
-        for table in _INDEX:
-            db.execute(table.format(schema="main"))
+        create_format_2_tables(db)
         fill_index(db)
         db.set_format_version(_FORMAT)
 
