@@ -58,7 +58,7 @@ def append(
         data={"generation": generation, "data": data},
     )
     values = (entry.position, at, kind, name, action, actor, generation, orjson.dumps(data))
-    query = "INSERT INTO events VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+    query = "INSERT INTO events VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)"
     db.execute(query, (*values, entry.previous, entry.hash))
 
 
@@ -78,7 +78,7 @@ def upgrade(db: Connection, now: int) -> None:
             last = next_entry(
                 last, at=e.at, actor=e.actor, action=e.action, subject=e.subject, data=e.data
             )
-            query = "UPDATE events SET previous = ?, hash = ? WHERE position = ?"
+            query = "UPDATE events SET previous = $1, hash = $2 WHERE position = $3"
             db.execute(query, (last.previous, last.hash, e.position))
         data = {"resources": _digests(db)}
         append(db, "Catalog", "events", at=now, action=SEAL, actor="", generation=0, data=data)
@@ -100,7 +100,7 @@ def verify(db: Connection) -> Verified:
     for address in sorted(recorded.keys() | stored.keys()):
         if recorded.get(address) != stored.get(address):
             raise DamagedData(f"{address} is not as the audit log recorded it", _RESTORE)
-    seal = db.execute("SELECT max(at) FROM events WHERE action = ?", (SEAL,)).fetchone()
+    seal = db.execute("SELECT max(at) FROM events WHERE action = $1", (SEAL,)).fetchone()
     return Verified(count, seal[0] or 0)
 
 

@@ -22,6 +22,7 @@ from tondo.features.system.clock import Clock
 from tondo.features.values.naming import did_you_mean
 from tondo.training.gallery.database import NO_LIMIT, Connection, Database, copy_store
 from tondo.training.gallery.database_file import database_at
+from tondo.training.gallery.placeholders import Parameters, placeholders
 
 _WAS, _WORDED = "was", "worded"
 """The keys in an event's data of the resource that it replaced or removed.
@@ -33,7 +34,7 @@ PHASE = "phase"
 _LITERAL = str.maketrans({sign: f"!{sign}" for sign in "!%_"})
 """Takes the meaning of the signs in a text that a name is to contain."""
 _COLUMNS = "kind, name, generation, version, created, updated, resource, status"
-_PUT = f"""INSERT INTO resources ({_COLUMNS}) VALUES (?, ?, ?, ?, ?, ?, ?, ?)
+_PUT = f"""INSERT INTO resources ({_COLUMNS}) VALUES ($1, $2, $3, $4, $5, $6, $7, $8)
     ON CONFLICT (kind, name) DO UPDATE SET generation = excluded.generation,
     version = excluded.version, created = excluded.created, updated = excluded.updated,
     resource = excluded.resource, status = excluded.status"""
@@ -102,7 +103,7 @@ class Catalog:
         """One resource. Raises NotFound with the nearest names."""
         stored = self.find(kind, name)
         if stored is None:
-            query = "SELECT name FROM resources WHERE kind = ? ORDER BY name"
+            query = "SELECT name FROM resources WHERE kind = $1 ORDER BY name"
             with self._reading():
                 names = [row[0] for row in self._db.execute(query, (kind,))]
             raise NotFound(f"there is no {kind} {name!r}", did_you_mean(name, names, kind))
@@ -110,11 +111,11 @@ class Catalog:
 
     def find(self, kind: str, name: str) -> Stored | None:
         """One resource, or None if it does not exist."""
-        return next(iter(self._select("WHERE kind = ? AND name = ?", kind, name)), None)
+        return next(iter(self._select("WHERE kind = $1 AND name = $2", kind, name)), None)
 
     def list(self, *kinds: str) -> tuple[Stored, ...]:
         """All resources of these kinds, or of all if none is given, by kind and name."""
-        chosen = f"WHERE kind IN ({', '.join('?' * len(kinds))})" if kinds else ""
+        chosen = f"WHERE kind IN ({placeholders(len(kinds))})" if kinds else ""
         return self._select(f"{chosen} ORDER BY kind, name", *kinds)
 
     def page(self, *kinds: str, limit: int, after: str = "", named: str = "") -> tuple[Stored, ...]:
@@ -123,16 +124,16 @@ class Catalog:
         With ``named``, only those whose names contain this text, in any case.
         """
         chosen = (
-            f"WHERE kind IN ({', '.join('?' * len(kinds))}) AND (kind, name) > (?, ?)"
-            " AND lower(name) LIKE ? ESCAPE '!' ORDER BY kind, name LIMIT ?"
+            f"WHERE kind IN ({placeholders(len(kinds), start=5)}) AND (kind, name) > ($1, $2)"
+            " AND lower(name) LIKE $3 ESCAPE '!' ORDER BY kind, name LIMIT $4"
         )
         kind, _, name = after.partition("/")
         like = f"%{named.lower().translate(_LITERAL)}%"
-        return self._select(chosen, *kinds, kind, name, like, limit)
+        return self._select(chosen, kind, name, like, limit, *kinds)
 
     def newest(self, kind: str, limit: int, offset: int = 0) -> tuple[Stored, ...]:
         """The resources of a kind that were created last, the newest first."""
-        latest = "WHERE kind = ? ORDER BY created DESC, name DESC LIMIT ? OFFSET ?"
+        latest = "WHERE kind = $1 ORDER BY created DESC, name DESC LIMIT $2 OFFSET $3"
         return self._select(latest, kind, limit, offset)
 
     def resources(self, *kinds: str) -> tuple[Resource, ...]:
@@ -147,7 +148,7 @@ class Catalog:
 
     def creation_times(self, *kinds: str) -> dict[str, int]:
         """When each resource of these kinds was created (UTC µs), by its address."""
-        marks = ", ".join("?" * len(kinds))
+        marks = placeholders(len(kinds))
         query = f"SELECT kind, name, created FROM resources WHERE kind IN ({marks})"
         with self._reading():
             rows = self._db.execute(query, kinds).fetchall()
@@ -155,7 +156,7 @@ class Catalog:
 
     def revision(self) -> str:
         """Another text after each change of a resource, but not of its status."""
-        query = "SELECT position, at FROM events WHERE action != ? ORDER BY position DESC LIMIT 1"
+        query = "SELECT position, at FROM events WHERE action != $1 ORDER BY position DESC LIMIT 1"
         with self._reading():
             latest = self._db.execute(query, (PHASE,)).fetchone()
             return "{}.{}".format(*latest) if latest else ""
@@ -164,18 +165,18 @@ class Catalog:
         """The resources of a kind whose names start so, by name."""
         end = start[:-1] + chr(ord(start[-1]) + 1)
         return self._select(
-            "WHERE kind = ? AND name >= ? AND name < ? ORDER BY name", kind, start, end
+            "WHERE kind = $1 AND name >= $2 AND name < $3 ORDER BY name", kind, start, end
         )
 
     def created_since(self, kind: str, at: int) -> tuple[Stored, ...]:
         """The resources of a kind that were created at this time (UTC µs) or later, by name."""
-        return self._select("WHERE kind = ? AND created >= ? ORDER BY name", kind, at)
+        return self._select("WHERE kind = $1 AND created >= $2 ORDER BY name", kind, at)
 
     def in_phase(self, kind: str, *phases: str) -> tuple[Stored, ...]:
         """The resources of a kind in one of these phases, by name."""
         chosen = (
-            f"WHERE kind = ? AND {STATUS_PHASE[self._db.dialect]}"
-            f" IN ({', '.join('?' * len(phases))}) ORDER BY name"
+            f"WHERE kind = $1 AND {STATUS_PHASE[self._db.dialect]}"
+            f" IN ({placeholders(len(phases), start=2)}) ORDER BY name"
         )
         return self._select(chosen, kind, *phases)
 
@@ -220,7 +221,7 @@ class Catalog:
             if stored.status == status or (expect is not None and stored.status != expect):
                 return stored
             data = status_data(status)
-            query = "UPDATE resources SET status = ? WHERE kind = ? AND name = ?"
+            query = "UPDATE resources SET status = $1 WHERE kind = $2 AND name = $3"
             self._db.execute(query, (orjson.dumps(data), kind, name))
             if stored.status.phase != status.phase:
                 move = {"from": stored.status.phase, "to": status.phase}
@@ -274,16 +275,17 @@ class Catalog:
         before ``since`` (UTC µs).
         """
         # The index is only faster for one resource: || keeps SQLite from using it for a whole kind.
-        of_kind = "kind || '' = ?" if name is None else "kind = ?"
-        chosen = {of_kind: kind, "name = ?": name, "position > ?": after, "at >= ?": since}
-        tests = {test: value for test, value in chosen.items() if value is not None}
+        of_kind = "kind || '' =" if name is None else "kind ="
+        chosen = {of_kind: kind, "name =": name, "position >": after, "at >=": since}
+        params = Parameters()
+        tests = [f"{test} {params.bind(v)}" for test, v in chosen.items() if v is not None]
+        most = NO_LIMIT if limit is None else limit
         query = (
             "SELECT position, at, kind, name, action, actor, generation, data FROM events"
-            f" WHERE {' AND '.join(tests)} ORDER BY position LIMIT ?"
+            f" WHERE {' AND '.join(tests)} ORDER BY position LIMIT {params.bind(most)}"
         )
-        most = NO_LIMIT if limit is None else limit
         with self._reading():
-            rows = self._db.execute(query, (*tests.values(), most)).fetchall()
+            rows = self._db.execute(query, params.values).fetchall()
         return tuple(_event(row) for row in rows)
 
     def verify(self) -> Verified:
@@ -293,7 +295,7 @@ class Catalog:
 
     def replaced(self, kind: str) -> tuple[Resource, ...]:
         """Every resource of a kind that was removed or changed its meaning, oldest first."""
-        query = "SELECT data FROM events WHERE kind = ? AND action != 'create' ORDER BY position"
+        query = "SELECT data FROM events WHERE kind = $1 AND action != 'create' ORDER BY position"
         with self._reading():
             events = [orjson.loads(data) for (data,) in self._db.execute(query, (kind,))]
         return tuple(resource_from(data[_WAS]) for data in events if _WAS in data)
@@ -319,7 +321,7 @@ class Catalog:
     def _delete(self, delete: Delete, actor: str, why: dict[str, str]) -> None:
         stored = self.get(delete.kind, delete.name)
         self._check(delete.kind, delete.name, stored, delete.expect)
-        query = "DELETE FROM resources WHERE kind = ? AND name = ?"
+        query = "DELETE FROM resources WHERE kind = $1 AND name = $2"
         self._db.execute(query, (delete.kind, delete.name))
         self._known.pop((delete.kind, delete.name), None)
         data = {**_summary(stored.resource), **why, _WAS: resource_data(stored.resource)}

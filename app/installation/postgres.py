@@ -14,7 +14,7 @@ import psycopg
 from psycopg import pq
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
-from tondo.app.installation.postgres_dialect import FOUNDATION, spelled
+from tondo.app.installation.postgres_dialect import FOUNDATION
 from tondo.app.installation.postgres_link import Link, connected, lent
 from tondo.training.gallery.database import Connection, Database, DialectSql, Rows, Upgrade
 from tondo.training.gallery.database_file import empty_tables
@@ -59,8 +59,8 @@ class PostgresSchema(Database):
         try:
             with db.transaction():
                 if not _is_created(db):
-                    db.run(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {FOUNDATION}".encode())
-                db.run(schema["postgres"].encode())
+                    db.execute(f"CREATE SCHEMA IF NOT EXISTS {self.name}; {FOUNDATION}")
+                db.execute(schema["postgres"])
                 upgrade(db)
                 db.begin_term(f"{who} (process {os.getpid()} on {socket.gethostname()})")
         except BaseException:
@@ -119,14 +119,14 @@ class _Session(Connection):
         return self._is_inside  # also if its session was lost
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> psycopg.Cursor[Any]:
-        return self._ask(lambda link: link.execute(spelled(sql), values))
+        return self._ask(lambda link: link.execute(sql.encode(), values))
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> psycopg.Cursor[Any]:
         values = list(rows)
 
         def ask(link: Link) -> psycopg.Cursor[Any]:
             cursor = link.cursor()
-            cursor.executemany(spelled(sql), values)
+            cursor.executemany(sql.encode(), values)
             return cursor
 
         return self._ask(ask)
@@ -146,11 +146,7 @@ class _Session(Connection):
         return int(_only(self.execute("SELECT format FROM about")))
 
     def set_format_version(self, version: int) -> None:
-        self.execute("UPDATE about SET format = ?", (version,))
-
-    def run(self, script: bytes) -> None:
-        """Runs a script that is written for PostgreSQL."""
-        self._ask(lambda link: link.execute(script))
+        self.execute("UPDATE about SET format = $1", (version,))
 
     def close(self) -> None:
         """Gives the connection back."""
@@ -211,7 +207,7 @@ class _OnlyWriter(_Session):
 
     def begin_term(self, who: str) -> None:
         """Says who writes from now on."""
-        query = "UPDATE about SET term = term + 1, writer = ? RETURNING term"
+        query = "UPDATE about SET term = term + 1, writer = $1 RETURNING term"
         self._term = _only(self.execute(query, (who,)))
 
     def close(self) -> None:

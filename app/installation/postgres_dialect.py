@@ -1,14 +1,10 @@
-"""How PostgreSQL spells what stores write for SQLite, and the functions that it lacks."""
+"""The support tables and functions that every store's PostgreSQL schema starts with.
+
+Some have the names of SQLite built-ins, so that one query works in both databases. All are part of
+the stored format, including ``json_extract``, which only older releases call.
+"""
 
 from __future__ import annotations
-
-import re
-from functools import cache
-
-_SPELLINGS = [
-    (r"%", r"%%"),
-    (r"\?", r"%s"),
-]
 
 FOUNDATION = """
 CREATE TABLE about (format BIGINT, term BIGINT, writer TEXT);
@@ -55,11 +51,3 @@ CREATE FUNCTION instr(value text, part text) RETURNS integer LANGUAGE sql IMMUTA
 """What each schema has besides the tables of its store. ``about`` has one row: the version of the
 format, and who was the last only writer, with a number that grows with each.
 """
-
-
-@cache
-def spelled(sql: str) -> bytes:
-    """A statement as PostgreSQL takes it; scripts that create tables have no values."""
-    for pattern, spelling in _SPELLINGS:
-        sql = re.sub(pattern, spelling, sql)
-    return sql.encode()

@@ -79,7 +79,10 @@ def _opened(url: str, password_file: str) -> Link:
     parameters = {**_CLIENT, **conninfo_to_dict(url)}
     if password_file:
         parameters["password"] = Path(password_file).read_text().strip()
-    link = Link.connect(make_conninfo("", **parameters), autocommit=True)
+    # RawCursor sends statements unchanged, with PostgreSQL's own $1 placeholders.
+    link = Link.connect(
+        make_conninfo("", **parameters), autocommit=True, cursor_factory=psycopg.RawCursor
+    )
     link.adapters.register_loader("numeric", _Sum)
     return link
 

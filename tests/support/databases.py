@@ -8,7 +8,6 @@ from contextlib import closing
 import psycopg
 
 from tondo.app.installation.postgres import PostgresSchema
-from tondo.app.installation.postgres_dialect import spelled
 from tondo.training.gallery.database import Database
 from tondo.training.gallery.database_file import SqliteFile
 
@@ -27,4 +26,4 @@ def change(place: Database, statement: str) -> int:
         names = "SELECT tablename FROM pg_tables WHERE schemaname = current_schema()"
         for (name,) in server.execute(names).fetchall():
             server.execute(f"ALTER TABLE {name} DISABLE TRIGGER USER".encode())
-        return server.execute(spelled(statement), ()).rowcount
+        return server.execute(statement.encode()).rowcount

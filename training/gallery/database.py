@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Literal, Protocol, TypedDict
 
 from tondo.features.errors import Conflict
+from tondo.training.gallery.placeholders import placeholders
 
 NO_LIMIT = 2**63 - 1
 """The ``LIMIT`` of a query for all rows."""
@@ -52,7 +53,7 @@ class Connection(Protocol):
         ...
 
     def execute(self, sql: str, values: Sequence[Any] = ..., /) -> Rows:
-        """Runs a statement."""
+        """Runs a statement exactly as written, with ``values`` bound to ``$1``, ``$2``, ..."""
         ...
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Rows:
@@ -120,6 +121,6 @@ def copy_store(source: Connection, target: Connection, record: str, tables: Iter
     for table in (record, *tables):
         rows = source.execute(f"SELECT * FROM {table}").fetchall()
         if rows:
-            marks = ", ".join("?" * len(rows[0]))
+            marks = placeholders(len(rows[0]))
             target.executemany(f"INSERT INTO {table} VALUES ({marks})", rows)
     return True

@@ -36,10 +36,10 @@ class _SqliteConnection(Connection):
         return self.driver.in_transaction
 
     def execute(self, sql: str, values: Sequence[Any] = (), /) -> Rows:
-        return self.driver.execute(sql, values)
+        return self.driver.execute(sql, _by_name(values))
 
     def executemany(self, sql: str, rows: Iterable[Sequence[Any]], /) -> Rows:
-        return self.driver.executemany(sql, rows)
+        return self.driver.executemany(sql, map(_by_name, rows))
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
@@ -70,6 +70,11 @@ class _SqliteConnection(Connection):
         if self.lock is not None:
             self.lock.release()
             self.lock = None
+
+
+def _by_name(values: Sequence[Any]) -> dict[str, Any]:
+    # To SQLite, $2 is a parameter named "2". A sequence would be bound in order of appearance.
+    return {str(number): value for number, value in enumerate(values, 1)}
 
 
 class MemoryDatabase(Database):

@@ -32,6 +32,7 @@ from tondo.training.gallery.model_version import (
     from_data,
     to_data,
 )
+from tondo.training.gallery.placeholders import Parameters, placeholders
 from tondo.training.gallery.port import Audit, Gallery
 from tondo.training.gallery.schema import CONTENT_BYTES, SCHEMA, create_format_2_tables
 from tondo.training.gallery.search import FIELDS, Search, check_names, check_search
@@ -44,7 +45,7 @@ _VERSIONS = """SELECT content,
         WHERE (l.family, l.version) = (v.family, v.version)),
     (SELECT at FROM pruned p WHERE (p.family, p.version) = (v.family, v.version))
 FROM versions v"""
-_ONE = "WHERE family = ? AND version = ?"
+_ONE = "WHERE family = $1 AND version = $2"
 _MOVES = "SELECT family, alias, target, previous, at, actor, reason FROM alias_moves"
 
 
@@ -158,7 +159,7 @@ class SqlGallery(Gallery, Audit):
                 )
             versions.append(version)
         rows = [(v.family, v.version, v.digest, v.lineage.run_id, now, c) for v, c in new]
-        self._db.executemany("INSERT INTO versions VALUES (?, ?, ?, ?, ?, ?)", rows)
+        self._db.executemany("INSERT INTO versions VALUES ($1, $2, $3, $4, $5, $6)", rows)
         index.add(self._db, [version for version, _ in new])
         for version, content in new:
             # The digest of its content reveals a later change.
@@ -172,7 +173,7 @@ class SqlGallery(Gallery, Audit):
         """The latest version of each family that has one."""
         families = sorted({draft.family for draft in drafts})
         latest = "SELECT family, max(version) FROM versions"
-        query = f"{latest} WHERE family IN ({_marks(families)}) GROUP BY family"
+        query = f"{latest} WHERE family IN ({placeholders(len(families))}) GROUP BY family"
         return dict(self._db.execute(query, families).fetchall())
 
     def _of_runs(self, drafts: Iterable[ModelVersion]) -> dict[tuple[str, str], ModelVersion]:
@@ -181,8 +182,9 @@ class SqlGallery(Gallery, Audit):
         families = sorted({draft.family for draft in drafts})
         if not runs:
             return {}
-        chosen = f"family IN ({_marks(families)}) AND run IN ({_marks(runs)}) AND run != ''"
-        rows = self._db.execute(f"{_VERSIONS} WHERE {chosen}", [*families, *runs])
+        params = Parameters()
+        chosen = f"family IN ({params.bind(*families)}) AND run IN ({params.bind(*runs)})"
+        rows = self._db.execute(f"{_VERSIONS} WHERE {chosen} AND run != ''", params.values)
         return {(v.family, v.lineage.run_id): v for v in map(_version, rows)}
 
     def get(self, family: str, reference: int | str) -> ModelVersion:
@@ -201,7 +203,7 @@ class SqlGallery(Gallery, Audit):
         return tuple(_version(row) for row in rows if row is not None)
 
     def list(self, family: str | None = None) -> tuple[ModelVersion, ...]:
-        chosen, values = ("", ()) if family is None else ("WHERE family = ?", (family,))
+        chosen, values = ("", ()) if family is None else ("WHERE family = $1", (family,))
         with self._reading():
             rows = self._db.execute(f"{_VERSIONS} {chosen} ORDER BY family, version", values)
             return tuple(map(_version, rows))
@@ -232,7 +234,7 @@ class SqlGallery(Gallery, Audit):
             after = replace(before, labels={name: text for name, text in pairs if text is not None})
             self._db.execute(f"DELETE FROM labels {_ONE}", (family, version))
             rows = [(family, version, *pair) for pair in after.labels.items()]
-            self._db.executemany("INSERT INTO labels VALUES (?, ?, ?, ?)", rows)
+            self._db.executemany("INSERT INTO labels VALUES ($1, $2, $3, $4)", rows)
             self._enter(family, version)
             data = {"labels": dict(labels)}
             self._record(_Change(self._clock.now(), actor, "label", after.name, data))
@@ -249,7 +251,9 @@ class SqlGallery(Gallery, Audit):
                     )
                 if version.pruned_at is None:
                     now = self._clock.now()
-                    self._db.execute("INSERT INTO pruned VALUES (?, ?, ?)", (family, number, now))
+                    self._db.execute(
+                        "INSERT INTO pruned VALUES ($1, $2, $3)", (family, number, now)
+                    )
                     self._enter(family, number)
                     data = {"digest": version.digest}
                     self._record(_Change(now, actor, "prune", version.name, data))
@@ -295,11 +299,11 @@ class SqlGallery(Gallery, Audit):
 
     def history(self, family: str) -> tuple[AliasMove, ...]:
         with self._reading():
-            rows = self._db.execute(f"{_MOVES} WHERE family = ? ORDER BY position", (family,))
+            rows = self._db.execute(f"{_MOVES} WHERE family = $1 ORDER BY position", (family,))
             return tuple(AliasMove(*row) for row in rows)
 
     def entries(self, after: int = 0, limit: int | None = None) -> tuple[AuditEntry, ...]:
-        query = f"{_AUDIT} WHERE position > ? ORDER BY position LIMIT ?"
+        query = f"{_AUDIT} WHERE position > $1 ORDER BY position LIMIT $2"
         with self._reading():
             rows = self._db.execute(query, (after, NO_LIMIT if limit is None else limit))
             return tuple(_entry(row) for row in rows)
@@ -345,12 +349,14 @@ class SqlGallery(Gallery, Audit):
 
     def _point(self, move: AliasMove) -> None:
         key = (move.family, move.alias)
-        self._db.execute("DELETE FROM aliases WHERE family = ? AND alias = ?", key)
+        self._db.execute("DELETE FROM aliases WHERE family = $1 AND alias = $2", key)
         if move.to is not None:
-            self._db.execute("INSERT INTO aliases VALUES (?, ?, ?)", (*key, move.to))
+            self._db.execute("INSERT INTO aliases VALUES ($1, $2, $3)", (*key, move.to))
         row = (*key, move.to, move.previous, move.at, move.actor, move.reason)
         next = "(SELECT coalesce(max(position), 0) + 1 FROM alias_moves)"
-        self._db.execute(f"INSERT INTO alias_moves VALUES ({next}, ?, ?, ?, ?, ?, ?, ?)", row)
+        self._db.execute(
+            f"INSERT INTO alias_moves VALUES ({next}, $1, $2, $3, $4, $5, $6, $7)", row
+        )
 
     def _record(self, *changes: _Change) -> None:
         """Adds changes to the audit."""
@@ -363,15 +369,15 @@ class SqlGallery(Gallery, Audit):
             content = orjson.dumps(c.data, option=orjson.OPT_SORT_KEYS)
             entry = (e.position, e.at, e.actor, e.action, e.subject, content)
             rows.append((*entry, e.previous, e.hash))
-        self._db.executemany("INSERT INTO audit VALUES (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+        self._db.executemany("INSERT INTO audit VALUES ($1, $2, $3, $4, $5, $6, $7, $8)", rows)
 
     def _alias(self, family: str, alias: str) -> int | None:
-        query = "SELECT version FROM aliases WHERE family = ? AND alias = ?"
+        query = "SELECT version FROM aliases WHERE family = $1 AND alias = $2"
         row = self._db.execute(query, (family, alias)).fetchone()
         return int(row[0]) if row else None
 
     def _unknown(self, family: str, reference: int | str) -> NotFound:
-        query = "SELECT count(*) FROM versions WHERE family = ?"
+        query = "SELECT count(*) FROM versions WHERE family = $1"
         (count,) = self._db.execute(query, (family,)).fetchone()
         if count:
             what = f"alias {reference!r}" if isinstance(reference, str) else f"version {reference}"
@@ -473,11 +479,6 @@ def _check_labels(names: Iterable[str]) -> None:
 
 def _shown(version: int | None) -> str:
     return "unset" if version is None else f"version {version}"
-
-
-def _marks(values: Sequence[str]) -> str:
-    """A placeholder for each value."""
-    return ", ".join("?" * len(values))
 
 
 def _version(row: tuple[bytes, str, int | None]) -> ModelVersion:

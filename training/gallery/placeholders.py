@@ -1,0 +1,24 @@
+"""Numbered SQL placeholders (``$1``, ``$2``, ...), which SQLite and PostgreSQL both accept."""
+
+from __future__ import annotations
+
+
+def placeholders(count: int, start: int = 1) -> str:
+    """A comma-separated list of ``count`` placeholders, numbered from ``start``."""
+    return ", ".join(f"${number}" for number in range(start, start + count))
+
+
+class Parameters:
+    """Collects the values of a statement that is assembled from parts.
+
+    The parts can be joined in any order, but PostgreSQL requires every placeholder to be used.
+    """
+
+    def __init__(self) -> None:
+        self.values: list[object] = []
+
+    def bind(self, *values: object) -> str:
+        """Adds values and returns their placeholders, separated by commas."""
+        start = len(self.values) + 1
+        self.values.extend(values)
+        return placeholders(len(values), start)
