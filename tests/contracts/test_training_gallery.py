@@ -17,7 +17,7 @@ import psycopg
 import pytest
 
 from tests.conftest import MakeDatabase
-from tests.support.databases import change
+from tests.support.databases import NO_TABLES, change
 from tests.support.paths import ROOT
 from tests.support.training.gallery import FAMILY, draft
 from tondo.features.errors import BadInput, Conflict, DamagedData, NotFound
@@ -33,10 +33,8 @@ from tondo.training.gallery import (
     aliases_of,
     having,
 )
-from tondo.training.gallery.database import Database, DialectSql
+from tondo.training.gallery.database import Database
 from tondo.training.gallery.sql import SqlGallery
-
-NO_TABLES = DialectSql(sqlite="SELECT 1", postgres="SELECT 1")
 
 
 @pytest.fixture

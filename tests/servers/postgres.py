@@ -73,6 +73,13 @@ class PostgresServer:
             return False
 
 
+def dump(url: str, *options: str) -> str:
+    """The output of ``pg_dump`` as plain SQL, without comments or psql commands."""
+    command = [str(_programs() / "pg_dump"), "--no-owner", "--inserts", *options, url]
+    lines = subprocess.check_output(command, encoding="utf-8").splitlines(keepends=True)
+    return "".join(line for line in lines if not line.startswith(("--", "\\", "\n")))
+
+
 def _programs() -> Path:
     """The folder of the newest PostgreSQL; Debian does not put it on the path."""
     found = shutil.which("postgres")

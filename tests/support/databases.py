@@ -8,8 +8,11 @@ from contextlib import closing
 import psycopg
 
 from tondo.app.installation.postgres import PostgresSchema
-from tondo.training.gallery.database import Database
+from tondo.training.gallery.database import Database, DialectSql
 from tondo.training.gallery.database_file import SqliteFile
+
+NO_TABLES = DialectSql(sqlite="SELECT 1", postgres="SELECT 1")
+"""A schema that creates nothing, for connecting without a store."""
 
 
 def change(place: Database, statement: str) -> int:
