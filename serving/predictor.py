@@ -46,6 +46,8 @@ from tondo.serving.models.suspension import WatchedModels
 from tondo.serving.prediction_logs.records import Entry
 
 T = TypeVar("T")
+HeldModels = Mapping[str, LoadedModel | Unavailable]
+"""The models that one request has waited for, or why they did not load, by cache key."""
 
 
 class PredictionLog(Protocol):
@@ -106,6 +108,9 @@ class Predictor:
 
     ``swap`` replaces what is served. A request ends with the versions that it began with.
     ``degraded`` counts the degraded answers of each model.
+
+    The synchronous methods never wait for a model to load: they raise NotLoaded, and ``answered``
+    loads it and retries. ``may_wait`` is true only in threads that may block on a model's process.
     """
 
     def __init__(
@@ -115,7 +120,7 @@ class Predictor:
         self._log = log
         self._metrics = metrics
         self._models = models
-        self._get = models.get
+        self._held: HeldModels = {}
         self._loaded = NOTHING_LOADED
         self._watched = WatchedModels(clock, NO_POLICIES)
         self.policies: Policies = NO_POLICIES
@@ -144,16 +149,20 @@ class Predictor:
 
         Raises UnknownModel, NotLoaded, and BadInput with the reason if the body is invalid.
         """
+        loaded = self._loaded
+        desired, trial = loaded.models.get(name), loaded.trials.get(name)
+        if desired is None and name not in loaded.refused:
+            policy = self.policies.get(name)
+            if policy is not None and policy.chain:
+                return self._predict_chain(policy, read_request(body), request_id, explain)
         try:
-            trial = self._loaded.trials.get(name)
+            desired = desired or self._desired(name)  # raises the reason if it is not served
             if trial is not None:
-                answer = self._tried(trial, name, body, request_id, explain)
+                answer = self._predict_with_trial(trial, desired, body, request_id, explain)
             else:
-                answer = self._predicted(name, body, request_id, explain)
+                answer = self._predict_with_model(name, desired, body, request_id, explain)
         except Exception as error:
             policy, now = self.policies.get(name), self.clock.now()
-            if isinstance(error, UnknownModel) and policy is not None and policy.chain:
-                return self._chained(policy, read_request(body), request_id, explain)
             instead = answer_instead(self.model, self._timed, policy, body, error, now)
             if instead is None:
                 raise
@@ -162,14 +171,15 @@ class Predictor:
         self.fallback_counts.by_model[name] += 1
         return answer
 
-    def _chained(
+    def _predict_chain(
         self, policy: ServingPolicy, request: Request, request_id: str, explain: bool
     ) -> dict[str, object]:
         """Answers with several models, all as they are at one moment."""
-        chain, held = Chain.of(policy.chain or {}), copy.copy(self)
-        # Before any answer: a model that has to be loaded first makes the request begin anew.
+        chain = Chain.of(policy.chain or {})
+        snapshot = _Snapshot(self, self._loaded, self._held, may_wait=self.may_wait)
+        # Look up all parts first, so that a retry after NotLoaded logs no prediction twice.
         try:
-            shapes = {part.name: held.model(part.model).plan for part in chain.parts}
+            shapes = {part.name: snapshot.model(part.model).plan for part in chain.parts}
         except UnknownModel as error:  # the chain exists, and so do the deployments of its parts
             what = f"a part of the chain {policy.model!r} is not ready: {error.what}"
             raise Unavailable(what, "Run tondo status to see what it is waiting for.") from None
@@ -178,7 +188,8 @@ class Predictor:
             places, asked = together.rows_for(part)
             if places:
                 id = f"{request_id}.{part.name}"
-                together.note(part, places, held.predict(part.model, asked, id, explain=explain))
+                answer = snapshot.predict(part.model, asked, id, explain=explain)
+                together.note(part, places, answer)
         now, shape = self.clock.now(), together.shape(policy.model)
         version = Version(policy.model, 0, CHAIN)
         q = shape.time(request, now)
@@ -209,23 +220,25 @@ class Predictor:
             self._count_fallback(name, instead)
         return instead
 
-    def _tried(
-        self, trial: Trial, name: str, body: object, request_id: str, explain: bool
+    def _predict_with_trial(
+        self, trial: Trial, current: DesiredModel, body: object, request_id: str, explain: bool
     ) -> dict[str, object]:
         """Answers with one of several versions. The current one decides whether a body is valid."""
-        request, plan = read_request(body), self.model(name).plan
+        request, plan = read_request(body), self._ready_model(current).plan
         rows = plan.rows(request)
         plan.time(request, 0)
 
         def ask(arm: str, most: int | None) -> dict[str, Any]:
             some = request if most is None else request._replace(rows=request.rows[:most])
-            return self._predicted(arm, some, request_id, explain, (plan, rows[:most]))
+            desired, read = self._desired(arm), (plan, rows[:most])
+            return self._predict_with_model(arm, desired, some, request_id, explain, read)
 
         return trial.answer(rows, [key.name for key in plan.keys], ask)
 
-    def _predicted(
+    def _predict_with_model(
         self,
         name: str,
+        desired: DesiredModel,
         body: object,
         request_id: str,
         explain: bool,
@@ -233,7 +246,7 @@ class Predictor:
     ) -> dict[str, object]:
         """``read`` are the rows as another version has read them, if there is one."""
         started = perf_counter_ns()
-        model, arm = self._found(name)
+        model, arm = self._ready_model(desired), desired.arm
         request = read_request(body)
         if read is not None and read[0] is not model.plan:
             request, read = fitted(request, model.plan), None
@@ -336,35 +349,42 @@ class Predictor:
 
         Raises UnknownModel, and NotLoaded if it is not in memory.
         """
-        return self._found(name, version)[0]
-
-    def _found(self, name: str, version: str = "") -> tuple[LoadedModel, str]:
-        """The model, and what it is for (``DesiredModel.arm``)."""
-        try:
-            desired = self._loaded.models[name]
-        except KeyError:
-            if name in self._loaded.refused:
-                hint = "Run: tondo status"
-                raise DidNotLoad(f"model {name!r} did not load", hint) from None
-            # 404, not 503: only a training or a rollout helps, and a retry does not.
-            if (policy := self.policies.get(name)) is not None and not policy.chain:
-                what = f"model {name!r} is not served: its deployment has no version ready yet"
-                raise UnknownModel(
-                    what, "To see what it is waiting for, run: tondo status"
-                ) from None
-            hint = near_names(name, list(self._loaded.models))
-            raise UnknownModel(f"model {name!r} is not served", hint) from None
+        desired = self._desired(name)
         if version and version != str(desired.version):
             raise UnknownModel(
                 f"model {name!r} is not served in version {version}",
                 f"Use version {desired.version}.",
             )
-        model = self._get(desired.key)
+        return self._ready_model(desired)
+
+    def _desired(self, name: str) -> DesiredModel:
+        """The version that is served under a name. Raises UnknownModel or DidNotLoad."""
+        loaded = self._loaded
+        if (desired := loaded.models.get(name)) is not None:
+            return desired
+        if name in loaded.refused:
+            raise DidNotLoad(f"model {name!r} did not load", "Run: tondo status")
+        # 404, not 503: only a training or a rollout helps, and a retry does not.
+        if (policy := self.policies.get(name)) is not None and not policy.chain:
+            what = f"model {name!r} is not served: its deployment has no version ready yet"
+            raise UnknownModel(what, "To see what it is waiting for, run: tondo status")
+        raise UnknownModel(f"model {name!r} is not served", near_names(name, list(loaded.models)))
+
+    def _ready_model(self, desired: DesiredModel) -> LoadedModel:
+        """The model, if this thread can call it now. Otherwise raises NotLoaded or NeedsThread."""
+        key = desired.key
+        model = self._held_model(key) if key in self._held else self._models.get(key)
         if model is None:
             raise NotLoaded(desired)
         if model.kinds and not self.may_wait and desired.arm != SHADOW:
             raise NeedsThread(desired)
-        return model, desired.arm
+        return model
+
+    def _held_model(self, key: str) -> LoadedModel:
+        model = self._held[key]
+        if isinstance(model, Unavailable):
+            raise copy.copy(model)  # a traceback would keep the request's data in memory
+        return model
 
     async def answered(self, answer: Callable[[Predictor], T], beside: Executor | None = None) -> T:
         """Returns an answer once all models that it needs are in memory.
@@ -372,25 +392,22 @@ class Predictor:
         Loading does not block other requests. With the executor ``beside``, computing the answer
         does not either.
         """
-        held = self
+        # Only running ``answer`` shows which models it needs: the arm depends on the rows, and the
+        # fallback on a failure. So each attempt that cannot finish reports what the next one needs.
+        predictor, executor = self, beside
         while True:
             try:
-                if beside is None:
-                    return answer(held)
-                work = partial(copy_context().run, answer, held)
-                return await asyncio.get_running_loop().run_in_executor(beside, work)
-            except NeedsThread:
-                held, beside = held._waiting(), _APART
-                continue
-            except NotLoaded as absent:
-                missing = absent.desired
-            held = await held.having(missing)
-
-    def _waiting(self) -> Predictor:
-        """This predictor for a thread that may wait for a model in another process."""
-        waiting = copy.copy(self)
-        waiting.may_wait = True
-        return waiting
+                if executor is None:
+                    return answer(predictor)
+                work = partial(copy_context().run, answer, predictor)
+                return await asyncio.get_running_loop().run_in_executor(executor, work)
+            except NotLoaded as error:
+                desired, needs_thread = error.desired, isinstance(error, NeedsThread)
+            if needs_thread:
+                predictor = _Snapshot(predictor, predictor.loaded, predictor._held, may_wait=True)
+                executor = _APART
+            else:
+                predictor = await predictor.having(desired)
 
     async def having(
         self, desired: DesiredModel | None = None, *, wanted: DesiredModel | None = None
@@ -404,7 +421,6 @@ class Predictor:
         desired = desired or wanted
         if desired is None:
             raise TypeError("having() missing 1 required argument: 'desired'")
-        get_other = self._get
         while True:
             model = await load_for(self._models, desired)
             loaded = self._loaded
@@ -412,18 +428,7 @@ class Predictor:
             if now.key == desired.key:
                 break
             desired = now  # another version was deployed while this one was loaded
-        held_key = desired.key
-
-        def get(key: str) -> LoadedModel | None:
-            if key != held_key:
-                return get_other(key)
-            if isinstance(model, Unavailable):
-                raise copy.copy(model)  # a traceback would keep the request's data in memory
-            return model
-
-        held = copy.copy(self)
-        held._loaded, held._get = loaded, get
-        return held
+        return _Snapshot(self, loaded, {**self._held, desired.key: model}, may_wait=self.may_wait)
 
     def _service(self, name: str) -> OnlineFeatures:
         try:
@@ -431,6 +436,29 @@ class Predictor:
         except KeyError:
             hint = near_names(name, list(self._loaded.services))
             raise NotFound(f"feature service {name!r} is not served", hint) from None
+
+
+class _Snapshot(Predictor):
+    """The predictor for one request, unaffected by later swaps and by eviction of ``held`` models.
+
+    It shares its parent's cache, log and counters, so it does not call the base constructor.
+    """
+
+    def __init__(
+        self, parent: Predictor, loaded: Loaded, held: HeldModels, *, may_wait: bool
+    ) -> None:
+        self._loaded = loaded
+        self._held = held
+        self.may_wait = may_wait
+
+        self.clock = parent.clock
+        self._log = parent._log
+        self._metrics = parent._metrics
+        self._models = parent._models
+        self._watched = parent._watched
+        self.policies = parent.policies
+        self.degraded = parent.degraded
+        self.fallback_counts = parent.fallback_counts
 
 
 def _answer(
