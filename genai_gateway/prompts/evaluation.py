@@ -16,6 +16,7 @@ import orjson
 from tondo.genai_gateway.conversation import Json
 from tondo.genai_gateway.errors import BadRequest, GatewayError
 from tondo.genai_gateway.guardrails.schema import SchemaCheck
+from tondo.genai_gateway.prompts.files import write_atomically
 
 _AT_ONCE = 8
 _RESAMPLES = 2_000
@@ -188,9 +189,7 @@ class RunStore:
         """Stores a run atomically."""
         path = self._place(run.prompt) / f"{run.at}-{run.version}.json"
         path.parent.mkdir(parents=True, exist_ok=True)
-        part = path.with_suffix(".part")
-        part.write_bytes(orjson.dumps(asdict(run)))
-        part.rename(path)
+        write_atomically(path, orjson.dumps(asdict(run)))
 
     def runs(self, prompt: str) -> list[EvaluationRun]:
         """Every run of a prompt, the oldest first."""

@@ -8,15 +8,14 @@ The prompt ``shop/capital`` belongs to the project ``shop``, and is in the folde
 
 from __future__ import annotations
 
-import os
 import re
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 from typing import Any
 
 import orjson
 
 from tondo.genai_gateway.errors import BadRequest, NotFound
+from tondo.genai_gateway.prompts.files import write_atomically
 from tondo.genai_gateway.prompts.template import PromptTemplate, read_template
 
 _NAME = re.compile(r"([A-Za-z0-9][A-Za-z0-9_.-]*/)?[a-z0-9][a-z0-9_.-]{0,62}")
@@ -58,7 +57,9 @@ class PromptStore:
                 return last
         path = self._place(name) / f"{number}.json"
         path.parent.mkdir(parents=True, exist_ok=True)
-        _write_whole(path, orjson.dumps(data, option=orjson.OPT_INDENT_2))
+        content = orjson.dumps(data, option=orjson.OPT_INDENT_2)
+        # Exclusive, so that two processes cannot create the same version.
+        write_atomically(path, content, mode=0o600, sync=True, exclusive=True)
         return template
 
     def labels(self, name: str) -> dict[str, int]:
@@ -73,9 +74,7 @@ class PromptStore:
             raise BadRequest(f"{label!r} is not a valid label", hint)
         template = self.get(name, version)
         path = self._place(name) / _LABELS
-        part = path.with_suffix(f".{os.getpid()}")
-        part.write_bytes(orjson.dumps({**self.labels(name), label: template.version}))
-        part.replace(path)
+        write_atomically(path, orjson.dumps({**self.labels(name), label: template.version}))
         return template
 
     def get(self, name: str, version: int | str = 0, project: str | None = None) -> PromptTemplate:
@@ -118,13 +117,3 @@ class PromptStore:
 def project_of(name: str) -> str:
     """The project that a prompt belongs to, by its name; empty if it is for all."""
     return name.rpartition("/")[0]
-
-
-def _write_whole(path: Path, content: bytes) -> None:
-    """Writes a file atomically, because gateways may read it at any time."""
-    with NamedTemporaryFile(dir=path.parent, suffix=".part") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-        # Fails if the file exists, so that two processes cannot create the same version.
-        os.link(file.name, path)
