@@ -11,9 +11,8 @@ from contextlib import suppress
 from importlib import import_module
 from typing import TypeVar
 
-import orjson
-
-from tondo.features.errors import DamagedData, TondoError, Unfinished, is_transient
+from tondo.features.errors import DamagedData, Unfinished
+from tondo.features.system.child_failure import ChildFailure
 from tondo.features.system.child_process import importing_tondo
 from tondo.features.system.extras import install_hint
 from tondo.training.package.reasons import reason
@@ -26,7 +25,8 @@ _ONE_THREAD = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "CUDA_VISIBL
 ATTEMPTS = 3
 BUSY_HINT = "The machine may be short of CPU or memory. Try again when it is less busy."
 T = TypeVar("T")
-_REFUSED, _UNFINISHED = 3, 4
+_FAILED = 3
+"""The exit status of a child whose output is a ChildFailure."""
 _MAIN = f"from {__name__} import answer_parent; answer_parent()"
 
 
@@ -59,12 +59,13 @@ def ask_child(
         raise StepTimedOut("it exceeded its time limit")
     if child.returncode == -signal.SIGKILL:
         raise Unfinished("its process was killed (signal 9)", BUSY_HINT)
-    if child.returncode == _UNFINISHED:
-        raise Unfinished(orjson.loads(child.stdout)["what"], BUSY_HINT)
     if child.returncode < 0:
         raise DamagedData(f"it crashed its process (signal {-child.returncode})")
-    if child.returncode == _REFUSED:
-        raise DamagedData(**orjson.loads(child.stdout))
+    if child.returncode == _FAILED:
+        failure = ChildFailure.decode(child.stdout)
+        if failure.is_transient:
+            raise Unfinished(failure.what, BUSY_HINT)
+        raise DamagedData(failure.what, failure.hint)
     if child.returncode:
         raise DamagedData(f"its process exited with status {child.returncode}")
     return child.stdout
@@ -88,12 +89,10 @@ def answer_parent() -> None:
         os.dup2(2, 1)  # keeps output of libraries out of the answer
         try:
             parent.write(getattr(import_module(module), name)(*arguments))
-        except TondoError as error:
-            parent.write(orjson.dumps({"what": error.what, "hint": error.hint}))
-            sys.exit(_UNFINISHED if is_transient(error) else _REFUSED)
         except Exception as error:
-            parent.write(orjson.dumps({"what": reason(error), "hint": install_hint(error)}))
-            sys.exit(_UNFINISHED if is_transient(error) else _REFUSED)
+            what, hint = reason(error), install_hint(error)
+            parent.write(ChildFailure.of(error, default_what=what, default_hint=hint).encode())
+            sys.exit(_FAILED)
 
 
 def _limit(memory: int, seconds: int) -> None:

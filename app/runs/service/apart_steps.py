@@ -5,7 +5,6 @@ Model, rows and the outputs of earlier steps reach that process as files, and so
 
 from __future__ import annotations
 
-import os
 import shutil
 import sys
 import traceback
@@ -24,7 +23,8 @@ from tondo.app.projects.service.loading.paths import load_model
 from tondo.app.runs.service.limited_process import run_limited
 from tondo.app.runs.service.trainers import trainer_of
 from tondo.app.runs.service.user_errors import user_errors
-from tondo.features.errors import TondoError, Unavailable, is_transient
+from tondo.features.errors import Unavailable
+from tondo.features.system.child_failure import ChildFailure
 from tondo.features.system.compute_time import ComputeTime, count, counted, measured
 from tondo.features.system.project_folders import import_folders
 from tondo.training import steps
@@ -71,8 +71,9 @@ class ApartSteps:
             hint = f"Raise it in step_resources, or let {step} do less."
             raise TrainingError(f"the step {step} {limit}", hint)
         if status and (folder / _ERROR).exists():
-            kind = Unavailable if status == os.EX_TEMPFAIL else TrainingError
-            raise kind(**orjson.loads((folder / _ERROR).read_bytes()))
+            failure = ChildFailure.decode((folder / _ERROR).read_bytes())
+            kind = Unavailable if failure.is_transient else TrainingError
+            raise kind(failure.what, failure.hint)
         if status:
             raise TrainingError(f"the process of the step {step} died", f"Read {folder / 'log'}")
         output = values.get("output", context.folder / "package")
@@ -138,11 +139,10 @@ def _answer(folder: Path) -> int:
             _work(folder, request)
     except Exception as error:
         traceback.print_exc()
-        status = os.EX_TEMPFAIL if is_transient(error) else 1
-        if not isinstance(error, TondoError):
-            error = TondoError(f"{type(error).__name__}: {error}", f"Read {folder / 'log'}")
-        (folder / _ERROR).write_bytes(orjson.dumps({"what": error.what, "hint": error.hint}))
-        return status
+        what, hint = f"{type(error).__name__}: {error}", f"Read {folder / 'log'}"
+        failure = ChildFailure.of(error, default_what=what, default_hint=hint)
+        (folder / _ERROR).write_bytes(failure.encode())
+        return 1
     finally:
         (folder / _WORKERS).write_bytes(orjson.dumps(asdict(counted())))
     return 0

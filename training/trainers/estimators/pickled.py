@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import orjson
 
 from tondo.features.errors import BadInput, DamagedData, TondoError, Unfinished
+from tondo.features.system.child_failure import ChildFailure
 from tondo.training.caching.values import ValueWriter, read_value
 from tondo.training.package.child import MOST_BYTES, StepTimedOut, ask_child
 from tondo.training.package.mlflow import ARCHIVE, CODE
@@ -31,7 +32,7 @@ LOAD_SECONDS, MOST_SECONDS = 60, 900
 """The time limits for loading a pickle of up to a gigabyte, and for the whole conversion."""
 _COPIES = 20
 """How many times the size of the file and of the rows a conversion may need, beyond MOST_BYTES."""
-_ROWS, _MODEL, _PROBLEM = "rows", "model", "problem.json"
+_ROWS, _MODEL = "rows", "model"
 _HINT = "Check that joblib.load reads it and that it predicts. Nothing was registered."
 
 
@@ -53,7 +54,9 @@ def model_in(file: Path, dataset: Dataset, options: ImportOptions | None = None)
         _write(folder / _ROWS, (dataset, options or ImportOptions()))
         arguments = str(file.absolute()), place, str(load_seconds), f"{memory / 1e9:.1f} GB"
         try:
-            ask_child(f"{__name__}:convert", *arguments, timeout=MOST_SECONDS, memory=memory)
+            report = ask_child(
+                f"{__name__}:convert", *arguments, timeout=MOST_SECONDS, memory=memory
+            )
         except StepTimedOut:
             what = f"{file.name} did not load within the time limit of {load_seconds} s"
             raise BadInput(what, _HINT) from None
@@ -62,8 +65,9 @@ def model_in(file: Path, dataset: Dataset, options: ImportOptions | None = None)
         except DamagedData as error:
             what = f"{file.name} could not be imported: {error.what}"
             raise BadInput(what, error.hint or _HINT) from None
-        if (folder / _PROBLEM).exists():
-            raise BadInput(**orjson.loads((folder / _PROBLEM).read_bytes()))
+        if report:
+            failure = ChildFailure.decode(report)
+            raise BadInput(failure.what, failure.hint)
         if not (folder / _MODEL).exists():
             raise BadInput(f"{file.name} ended the process that read it", _HINT)
         fitted: FittedModel = _read(folder / _MODEL)
@@ -71,20 +75,17 @@ def model_in(file: Path, dataset: Dataset, options: ImportOptions | None = None)
 
 
 def convert(path: str, place: str, load_seconds: str, memory: str) -> bytes:
-    """What the child process does: it writes the model, or the reason why not, into a folder."""
+    """Runs in the child: writes the model into a folder, or returns an encoded ChildFailure."""
     del sys.modules["sklearn"]  # which ask_child hides, because other children do not need it
     file, folder = Path(path), Path(place)
     dataset, options = _read(folder / _ROWS)
-    problem = None
     try:
         _write(folder / _MODEL, unpickled_model(file, dataset, options, int(load_seconds)))
     except TondoError as error:
-        problem = {"what": error.what, "hint": error.hint or _HINT}
+        return ChildFailure(error.what, error.hint or _HINT).encode()
     except MemoryError:
         what = f"{file.name} needs more memory than the limit of {memory}"
-        problem = {"what": what, "hint": "Import a smaller model. Nothing was registered."}
-    if problem:
-        (folder / _PROBLEM).write_bytes(orjson.dumps(problem))
+        return ChildFailure(what, "Import a smaller model. Nothing was registered.").encode()
     return b""
 
 

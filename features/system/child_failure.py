@@ -1,0 +1,34 @@
+"""The format in which a child process reports an error to the parent that waits for it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import orjson
+
+from tondo.features.errors import TondoError, is_transient
+
+
+@dataclass(frozen=True, slots=True)
+class ChildFailure:
+    """An error as plain data. The parent chooses which exception to raise for it."""
+
+    what: str
+    hint: str
+    is_transient: bool = False
+
+    @classmethod
+    def of(cls, error: Exception, *, default_what: str, default_hint: str) -> ChildFailure:
+        """Describes an error. The defaults apply unless it is a TondoError, which has its own."""
+        if isinstance(error, TondoError):
+            return cls(error.what, error.hint, is_transient(error))
+        return cls(default_what, default_hint, is_transient(error))
+
+    def encode(self) -> bytes:
+        """Converts it to JSON."""
+        return orjson.dumps(self)
+
+    @classmethod
+    def decode(cls, report: bytes) -> ChildFailure:
+        """Parses the result of ``encode``."""
+        return cls(**orjson.loads(report))
