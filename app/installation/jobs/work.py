@@ -23,6 +23,7 @@ import psutil
 
 from tondo.app.errors import AppError, BadInput, Conflict, NotFound, Unavailable
 from tondo.app.installation.jobs.files import latest_progress, read_error, read_result, write_whole
+from tondo.features.system.process_tree import kill_tree
 from tondo.serving.errors import TooLarge
 
 Data = dict[str, Any]
@@ -172,10 +173,7 @@ class Desk:
         if (process := self._process(place)) is None:
             return False
         (place / _CANCELLED).touch()
-        with suppress(psutil.NoSuchProcess):
-            for each in (*process.children(recursive=True), process):
-                with suppress(psutil.NoSuchProcess):
-                    each.kill()
+        kill_tree(process)
         return True
 
     def was_cancelled(self, id: str) -> bool:

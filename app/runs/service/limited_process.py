@@ -13,6 +13,7 @@ import psutil
 
 from tondo.features.durations import SECOND, duration
 from tondo.features.system.child_process import importing_tondo
+from tondo.features.system.process_tree import kill_tree, tree_resident_bytes
 
 _WATCH_SECONDS = 0.2
 
@@ -36,31 +37,9 @@ def run_limited(
                     return process.wait(_WATCH_SECONDS), ""
                 if time_limit and time.monotonic() - started > time_limit / SECOND:
                     return 1, f"took longer than its limit of {duration(time_limit)}"
-                if memory and _resident(process.pid) > memory:
+                if memory and tree_resident_bytes(psutil.Process(process.pid)) > memory:
                     return 1, f"used more memory than its limit of {memory / 1e9:g} GB"
         finally:
-            _end(process)
-
-
-def _family(pid: int) -> list[psutil.Process]:
-    with suppress(psutil.NoSuchProcess):
-        parent = psutil.Process(pid)
-        return [parent, *parent.children(recursive=True)]
-    return []
-
-
-def _resident(pid: int) -> int:
-    total = 0
-    for process in _family(pid):
-        with suppress(psutil.Error):
-            total += process.memory_info().rss
-    return total
-
-
-def _end(process: subprocess.Popen[bytes]) -> None:
-    """Ends the process and its children, if it still runs."""
-    if process.poll() is None:
-        for one in reversed(_family(process.pid)):
-            with suppress(psutil.NoSuchProcess):
-                one.kill()
-        process.wait()
+            if process.poll() is None:
+                kill_tree(psutil.Process(process.pid))
+                process.wait()

@@ -21,6 +21,7 @@ import psutil
 
 from tondo.features.durations import SECOND
 from tondo.features.errors import Transient
+from tondo.features.system.process_tree import tree_resident_bytes
 from tondo.training.package.arrays import Floats, Matrix
 from tondo.training.package.own_code import main
 from tondo.training.package.own_code.packages import packages_for
@@ -110,12 +111,7 @@ class ModelProcess:
 
     def resident_bytes(self) -> int:
         """The memory that it and its children have; 0 if it has ended."""
-        total = 0
-        with suppress(psutil.Error):
-            for process in (self._about, *self._about.children(recursive=True)):
-                with suppress(psutil.Error):
-                    total += process.memory_info().rss
-        return total
+        return tree_resident_bytes(self._about)
 
     def end(self) -> None:
         """Ends it, with all processes that it has started."""
