@@ -5,7 +5,6 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import json
-import os
 import re
 import secrets
 from collections.abc import Iterator, Sequence
@@ -16,6 +15,7 @@ from pathlib import Path
 from tondo.app.access.roles import EVERYWHERE, KEY, ROLES, Identity, Role
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.features.system.clock import Clock
+from tondo.features.system.files import atomic_write, unique_temporary
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.web.access import KINDS
 from tondo.serving.web.project_keys import project_of_key, stored_patterns
@@ -153,16 +153,12 @@ def locked(file: Path) -> Iterator[None]:
         yield
 
 
-def write_private(path: Path, text: str) -> None:
+def write_private(path: Path, text: str, *, overwrite: bool = True) -> None:
     """Writes a file atomically, readable only by its owner."""
     path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-    partial = path.with_name(f".{path.name}.{os.getpid()}.part")
-    descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-    with os.fdopen(descriptor, "w") as file:
-        file.write(text)
-        file.flush()
-        os.fsync(file.fileno())
-    partial.replace(path)
+    with atomic_write(path, unique_temporary(path), sync=True, overwrite=overwrite) as temporary:
+        temporary.touch(mode=0o600)
+        temporary.write_text(text)
 
 
 def _check(name: str, only: Sequence[str], role: str, projects: Sequence[str]) -> None:

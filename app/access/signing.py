@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import re
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -61,11 +59,8 @@ def _public(private: Ed25519PrivateKey) -> str:
 
 def _private_key(path: Path) -> Ed25519PrivateKey:
     if not path.exists():
-        new = path.with_name(f"{path.name}.{os.getpid()}")
-        write_private(new, Ed25519PrivateKey.generate().private_bytes_raw().hex())
-        with suppress(FileExistsError):  # another process was faster
-            os.link(new, path)
-        new.unlink()
+        # If another process creates the key first, both must use that one.
+        write_private(path, Ed25519PrivateKey.generate().private_bytes_raw().hex(), overwrite=False)
     try:
         return Ed25519PrivateKey.from_private_bytes(bytes.fromhex(path.read_text()))
     except ValueError:

@@ -17,6 +17,7 @@ import pyarrow.csv as csv
 import pyarrow.parquet as pq
 
 from tondo.features.errors import BadInput, Unavailable
+from tondo.features.system.files import atomic_write, unique_temporary
 from tondo.features.system.lake_files import is_local
 from tondo.features.system.storage import open_storage
 
@@ -123,18 +124,15 @@ def _as_csv(values: pa.ChunkedArray) -> pa.ChunkedArray | pa.Array:
 
 @contextmanager
 def replacing(path: Path) -> Iterator[Path]:
-    """A temporary path that replaces ``path`` if the block succeeds, and is removed otherwise."""
-    temporary = path.with_name(f".{path.name}.{uuid.uuid4().hex}")
+    """An ``atomic_write`` that raises Unavailable if the disk fails."""
     try:
-        yield temporary
-        os.replace(temporary, path)
+        with atomic_write(path, unique_temporary(path)) as temporary:
+            yield temporary
     except OSError as error:
         raise Unavailable(
             f"{path} was not written: {error.strerror or error}",
             "Check the free disk space and the permissions.",
         ) from error
-    finally:
-        temporary.unlink(missing_ok=True)
 
 
 @contextmanager

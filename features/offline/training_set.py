@@ -34,7 +34,7 @@ from tondo.features.offline.splits import Split, rows_of, split_data, split_from
 from tondo.features.reading.files import file_digest
 from tondo.features.system.boundary import boundary
 from tondo.features.system.clock import Clock, SystemClock
-from tondo.features.system.lake_files import sync
+from tondo.features.system.files import atomic_write, sync_folder, write_file
 from tondo.features.values.naming import did_you_mean
 
 RECORD, SPINE, DATA = "record.json", "spine.parquet", "data.parquet"
@@ -261,16 +261,17 @@ def erase_from_parquet(path: Path, subject: Subject) -> Erased:
     """Removes an entity's rows from a Parquet file, if the file has the entity's key columns."""
     if not has_rows_of(path, subject):
         return Erased(looked=1)
-    partial, rows, size = path.with_suffix(".part"), 0, path.stat().st_size
+    rows, size = 0, path.stat().st_size
     with (
+        atomic_write(path, sync=True) as temporary,
         _opened(path) as file,
-        pq.ParquetWriter(partial, file.schema_arrow, compression=_codec(file)) as writer,
+        pq.ParquetWriter(temporary, file.schema_arrow, compression=_codec(file)) as writer,
     ):
         for table in _groups(file, file.schema_arrow.names):
             kept = table.filter(pc.invert(subject.rows_of(table)))
             rows += table.num_rows - kept.num_rows
             writer.write_table(kept)
-    _settle(partial, path)
+    sync_folder(path.parent)
     return Erased(rows, 1, 1, size)
 
 
@@ -315,13 +316,4 @@ def _codec(file: pq.ParquetFile) -> str:
 
 
 def _write_record(folder: Path, record: Mapping[str, Any]) -> None:
-    partial = (folder / RECORD).with_suffix(".part")
-    partial.write_bytes(orjson.dumps(record, option=orjson.OPT_INDENT_2))
-    _settle(partial, folder / RECORD)
-
-
-def _settle(partial: Path, path: Path) -> None:
-    """Replaces ``path`` with ``partial`` durably."""
-    sync([str(partial)])
-    partial.replace(path)
-    sync([str(path)])
+    write_file(folder / RECORD, orjson.dumps(record, option=orjson.OPT_INDENT_2))

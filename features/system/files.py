@@ -6,7 +6,6 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from uuid import uuid4
 
 from tondo.features.errors import BadInput, Unavailable
 
@@ -23,11 +22,43 @@ def storage(path: Path, what: str = "event log") -> Iterator[None]:
         ) from error
 
 
+@contextmanager
+def atomic_write(
+    path: Path, temporary: Path | None = None, *, sync: bool = False, overwrite: bool = True
+) -> Iterator[Path]:
+    """Yields a temporary path that becomes ``path`` if the block succeeds, and is removed if not.
+
+    ``temporary`` defaults to ``path`` with the suffix ``.part``, so the next write reuses what a
+    crash left behind. Concurrent writers must each pass a ``unique_temporary``.
+    ``sync`` flushes the content to disk first; call ``sync_folder`` to make the name durable too.
+    Without ``overwrite``, the first writer wins and later content is discarded.
+    """
+    temporary = temporary or path.with_suffix(".part")
+    try:
+        yield temporary
+        if sync:
+            _sync(temporary, os.O_RDONLY)
+        if overwrite:
+            temporary.replace(path)
+        else:
+            with suppress(FileExistsError):
+                os.link(temporary, path)
+            temporary.unlink()
+    except BaseException:
+        with suppress(OSError):  # must not hide the original error
+            temporary.unlink()
+        raise
+
+
+def unique_temporary(path: Path) -> Path:
+    """A hidden path next to ``path`` that no other writer uses."""
+    return path.with_name(f".{path.name}.{os.urandom(8).hex()}.part")
+
+
 def write_file(path: Path, data: bytes | bytearray) -> None:
-    """Writes or replaces a file. A crash leaves the old content, and perhaps a ``.part`` file."""
-    partial = path.with_suffix(".part")
-    _write(partial, data)
-    partial.replace(path)
+    """Writes a file durably. A crash leaves the old content, and perhaps a ``.part`` file."""
+    with atomic_write(path, sync=True) as temporary:
+        temporary.write_bytes(data)
     sync_folder(path.parent)
 
 
@@ -39,11 +70,8 @@ def fixed(path: Path, text: str) -> str:
     with storage(path.parent):
         path.parent.mkdir(parents=True, exist_ok=True)
         if not path.exists():
-            partial = path.with_name(f".{uuid4().hex}.part")
-            _write(partial, text.encode())
-            with suppress(FileExistsError):  # another process was first
-                os.link(partial, path)
-            partial.unlink()
+            with atomic_write(path, unique_temporary(path), sync=True, overwrite=False) as part:
+                part.write_bytes(text.encode())
         return path.read_text()
 
 
@@ -60,15 +88,12 @@ def read_password(path: str, server: str) -> str:
 
 def sync_folder(folder: Path) -> None:
     """Syncs a folder's list of files to disk."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    _sync(folder, os.O_RDONLY | os.O_DIRECTORY)
+
+
+def _sync(path: Path, flags: int) -> None:
+    descriptor = os.open(path, flags)
     try:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-
-
-def _write(path: Path, data: bytes | bytearray) -> None:
-    with path.open("wb") as file:
-        file.write(data)
-        file.flush()
-        os.fsync(file.fileno())

@@ -61,6 +61,7 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
     from ray.util.metrics import Counter
 
     from tondo.features.system.child_process import end_with_parent
+    from tondo.features.system.files import atomic_write
 
     class FrontDoor(haproxy.HAProxyApi):  # type: ignore[misc]
         """The HAProxy of a node, which is a new process after each change of a replica."""
@@ -84,10 +85,9 @@ def prepare_haproxy(observe: Callable[[str, int], HAProxyObserver] | None = None
         def _generate_config_file_internal(self) -> None:
             super()._generate_config_file_internal()
             path = Path(self.config_file_path)
-            part = path.with_suffix(".part")
             log_fd = None if self._observer is None else self._observer.log_fd
-            part.write_text(with_rules(path.read_text(), log_fd))
-            part.replace(path)
+            with atomic_write(path) as temporary:
+                temporary.write_text(with_rules(path.read_text(), log_fd))
 
         async def _start_and_wait_for_haproxy(self, *arguments: str, **options: Any) -> Any:
             process = await super()._start_and_wait_for_haproxy(*arguments, **options)

@@ -6,7 +6,6 @@ With the file, a replica can restart without the control loop. Its digest reveal
 from __future__ import annotations
 
 import hashlib
-import os
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
 from pathlib import Path
@@ -15,6 +14,7 @@ from typing import Any
 import orjson
 
 from tondo.features.errors import DamagedData
+from tondo.features.system.files import atomic_write, unique_temporary
 from tondo.serving.arms.split import CURRENT, Split
 from tondo.serving.inputs.policy import ServingPolicy
 
@@ -104,12 +104,8 @@ def save_state(path: Path, state: DesiredState) -> None:
     """Writes the state durably and atomically."""
     data = state.data()
     path.parent.mkdir(parents=True, exist_ok=True)
-    partial = path.with_name(f"{path.name}.{os.getpid()}.part")
-    with partial.open("wb") as file:
-        file.write(orjson.dumps({"digest": _digest(data), "state": data}))
-        file.flush()
-        os.fsync(file.fileno())
-    partial.replace(path)
+    with atomic_write(path, unique_temporary(path), sync=True) as temporary:
+        temporary.write_bytes(orjson.dumps({"digest": _digest(data), "state": data}))
 
 
 def load_state(path: Path) -> DesiredState | None:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import logging
-import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -23,6 +22,7 @@ from uuid import uuid4
 import orjson
 import pyarrow as pa
 
+from tondo.features.system.files import atomic_write
 from tondo.serving.prediction_logs.records import read_batch
 
 _NOTE = "batch.json"
@@ -58,15 +58,14 @@ class SpoolSink:
         directory.mkdir(parents=True, exist_ok=True)
         self._sequence += 1
         name = f"{self._sequence:010d}-{uuid4().hex}-{columns}{_SUFFIX}"
-        partial = directory / f".{name}"
-        with partial.open("wb") as file:
+        # Committers skip hidden files. Without sync, a power failure could leave an empty batch.
+        with (
+            atomic_write(directory / name, directory / f".{name}", sync=True) as temporary,
+            temporary.open("wb") as file,
+        ):
             # In pieces, because many kernels do not let other threads run during a system call.
             for start in range(0, len(batch), _PIECE):
                 file.write(memoryview(batch)[start : start + _PIECE])
-            file.flush()
-            # Without this, a power failure could leave an empty file with the final name.
-            os.fsync(file.fileno())
-        partial.rename(directory / name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,12 +166,8 @@ def _by_columns(names: list[str]) -> list[list[str]]:
 
 
 def _write_note(path: Path, names: list[str]) -> None:
-    partial = path.with_suffix(".part")
-    with partial.open("wb") as file:
-        file.write(orjson.dumps(names))
-        file.flush()
-        os.fsync(file.fileno())
-    partial.rename(path)
+    with atomic_write(path, sync=True) as temporary:
+        temporary.write_bytes(orjson.dumps(names))
 
 
 @contextmanager

@@ -9,6 +9,7 @@ from typing import Any
 
 import ray
 
+from tondo.features.system.files import atomic_write
 from tondo.training.trainers.own_folder import own_folder
 from tondo.training.trainers.port import TrainingJob
 
@@ -26,11 +27,9 @@ class Carried:
         """The file on this node's disk, where it stays as long as this process."""
         path = own_folder() / f"{self.pieces[0].hex()}-{self.name}"
         if not path.exists():
-            part = path.with_suffix(".part")
-            with part.open("wb") as file:
+            with atomic_write(path) as temporary, temporary.open("wb") as file:
                 for piece in self.pieces:
                     file.write(ray.get(piece))
-            part.rename(path)
         return path
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,6 +9,7 @@ from typing import Any, Protocol
 
 import orjson
 
+from tondo.features.system.files import atomic_write, unique_temporary
 from tondo.features.system.ray_internals import SharedValues
 
 _SHARED = SharedValues(b"tondo-training")
@@ -47,9 +47,9 @@ class FileNotes(Notes):
         return orjson.loads(path.read_bytes()) if path.exists() else None
 
     def write(self, name: str, data: object) -> None:
-        part = self.folder / f"{name}.{os.getpid()}.part"
-        part.write_bytes(orjson.dumps(data))
-        part.replace(self._path(name))
+        path = self._path(name)
+        with atomic_write(path, unique_temporary(path)) as temporary:
+            temporary.write_bytes(orjson.dumps(data))
 
     def remove(self, name: str) -> None:
         self._path(name).unlink(missing_ok=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import os
 import tempfile
 import time
 from collections.abc import Callable, Mapping
@@ -16,6 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.features.errors import FeatureError, TondoError
+from tondo.features.system.files import atomic_write, unique_temporary
 from tondo.features.values.number_text import score_text
 from tondo.training.dataset import read_rows
 from tondo.training.errors import TrainingError
@@ -91,9 +91,8 @@ def _without(path: Path, folder: Path, fold: int) -> Path:
         folder.mkdir(parents=True, exist_ok=True)
         table = pq.read_table(path)
         kept = np.arange(table.num_rows) % FOLDS != fold - 1
-        part = fewer.with_suffix(f".{os.getpid()}")
-        pq.write_table(table.filter(pa.array(kept)), part, compression="lz4")
-        part.replace(fewer)
+        with atomic_write(fewer, unique_temporary(fewer)) as temporary:
+            pq.write_table(table.filter(pa.array(kept)), temporary, compression="lz4")
     return fewer
 
 

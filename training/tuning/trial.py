@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 import orjson
 
+from tondo.features.system.files import atomic_write
 from tondo.training.metrics import RISING
 
 DONE, STOPPED, FAILED = "done", "stopped", "failed"
@@ -108,6 +109,5 @@ def found_trials(folder: Path) -> Mapping[str, Any]:
 def add_to_report(report: Path) -> None:
     """Adds the ranked trials of a run to its report."""
     data = orjson.loads(report.read_bytes()) | {"search": found_trials(report.parent)}
-    part = report.with_suffix(".part")
-    part.write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))
-    part.replace(report)
+    with atomic_write(report) as temporary:
+        temporary.write_bytes(orjson.dumps(data, option=orjson.OPT_INDENT_2))

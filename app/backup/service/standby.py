@@ -8,7 +8,6 @@ form of a stored backup and is replaced when something has changed.
 from __future__ import annotations
 
 import logging
-import os
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -29,6 +28,7 @@ from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.installation.other_nodes import moving
 from tondo.app.installation.settings import lacking_for_nodes
 from tondo.app.times import written
+from tondo.features.system.files import atomic_write
 from tondo.features.system.storage import Storage, open_storage
 from tondo.serving.logs import log_as_json
 
@@ -126,11 +126,10 @@ def _fetch(platform: Platform) -> str:
         file = platform.home.root / path
         if not file.exists():
             file.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            part = file.with_name(f".{file.name}.part")
-            part.unlink(missing_ok=True)
-            storage.download(f"{FILES}/{digest}", part)
-            part.chmod(0o600)
-            os.replace(part, file)
+            with atomic_write(file, file.with_name(f".{file.name}.part")) as temporary:
+                temporary.unlink(missing_ok=True)
+                storage.download(f"{FILES}/{digest}", temporary)
+                temporary.chmod(0o600)
     return latest
 
 

@@ -6,7 +6,6 @@ Definitions do not say this, and an erasure needs it to find the copies.
 from __future__ import annotations
 
 import hashlib
-import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,6 +14,7 @@ import orjson
 
 from tondo.app.errors import DamagedData
 from tondo.features.offline.lake import MARK
+from tondo.features.system.files import atomic_write, unique_temporary
 
 MADE_BY = "project."
 """Begins the name of an empty file in a training set's folder for each project that made it."""
@@ -46,9 +46,10 @@ class Origin:
 
 def record_origin(folder: Path, origin: Origin) -> None:
     """Adds an origin to the folder of a training set or run."""
-    part = folder / f".{uuid.uuid4()}.part"  # others may record the same origin at the same time
-    part.write_bytes(orjson.dumps(origin.data()))
-    part.replace(folder / f"{origin.name}.json")
+    path = folder / f"{origin.name}.json"
+    # Others may record the same origin at the same time.
+    with atomic_write(path, unique_temporary(path)) as temporary:
+        temporary.write_bytes(orjson.dumps(origin.data()))
 
 
 def origins_in(folder: Path) -> list[Origin]:

@@ -40,6 +40,7 @@ from tondo.app.installation.audit_log.refusal_limits import RefusalLimits, reque
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.work import Desk
+from tondo.features.system.files import atomic_write
 from tondo.genai_gateway.records.chain import chained_line, last_line
 from tondo.serving.refusals import Refusal
 
@@ -246,10 +247,9 @@ class _Log:
         if (after := limits.to_json()) != before:
             path = _limits_file(self._platform)
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-            part = path.with_suffix(".part")
-            part.write_bytes(after)
-            self.append(lines)
-            part.replace(path)
+            with atomic_write(path) as temporary:
+                temporary.write_bytes(after)
+                self.append(lines)
 
     def begin(self, path: Path, change: Change, held: ExitStack) -> int:
         """Stores a running attempt, and returns its file, which is locked until ``held`` ends."""

@@ -10,6 +10,7 @@ import orjson
 
 from tondo.app.errors import AppError, TondoError
 from tondo.features.system.boundary import summary_of, wrapped
+from tondo.features.system.files import atomic_write
 
 _RESULT, _PROGRESS, _ERROR = "result.json", "progress.json", "error.json"
 
@@ -65,9 +66,8 @@ def error_of(kind: str, what: str, hint: str) -> TondoError:
 
 def write_whole(path: Path, data: object) -> None:
     """Writes JSON that appears as a whole, or not at all."""
-    part = path.with_suffix(".part")
-    part.write_bytes(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
-    part.replace(path)
+    with atomic_write(path) as temporary:
+        temporary.write_bytes(orjson.dumps(data, option=orjson.OPT_NON_STR_KEYS, default=str))
 
 
 def _below(kind: type[TondoError]) -> Iterator[type[TondoError]]:

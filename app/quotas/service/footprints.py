@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import uuid
 from contextlib import suppress
 from pathlib import Path
 
@@ -11,6 +10,7 @@ import orjson
 from tondo.features.offline.footprint import Footprint
 from tondo.features.offline.lake import Snapshot
 from tondo.features.offline.upkeep import KeptLake
+from tondo.features.system.files import atomic_write, unique_temporary
 
 
 class Footprints:
@@ -38,11 +38,8 @@ class Footprints:
         return Footprint()
 
     def _save(self, table: str, footprint: Footprint) -> None:
-        part = self._folder / f".{uuid.uuid4()}.part"
+        path = self._folder / f"{table}.json"
         with suppress(OSError):
             self._folder.mkdir(parents=True, exist_ok=True)
-            try:
-                part.write_bytes(orjson.dumps(footprint))
-                part.replace(self._folder / f"{table}.json")
-            finally:
-                part.unlink(missing_ok=True)
+            with atomic_write(path, unique_temporary(path)) as temporary:
+                temporary.write_bytes(orjson.dumps(footprint))

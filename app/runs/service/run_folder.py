@@ -7,8 +7,6 @@ down. That process has the catalog to itself, so no other process can reach it t
 from __future__ import annotations
 
 import fcntl
-import os
-import secrets
 import signal
 import threading
 import traceback
@@ -18,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from tondo.app.errors import Cancelled
+from tondo.features.system.files import atomic_write, unique_temporary
 
 _LOCK, _END = "lock", "end"
 _POLL_SECONDS = 0.25
@@ -62,12 +61,10 @@ def settle(folder: Path, cancelled_by: str = "") -> str:
     The first to call this decides. Returns who cancelled the run, or nothing if it registers.
     """
     folder.mkdir(parents=True, exist_ok=True)
-    mine = folder / f"{_END}-{secrets.token_hex(4)}"
-    mine.write_text(cancelled_by)
-    with suppress(FileExistsError):
-        os.link(mine, folder / _END)  # appears with its content, or not at all
-    mine.unlink()
-    return (folder / _END).read_text()
+    path = folder / _END
+    with atomic_write(path, unique_temporary(path), overwrite=False) as temporary:
+        temporary.write_text(cancelled_by)
+    return path.read_text()
 
 
 def reopen(folder: Path) -> None:

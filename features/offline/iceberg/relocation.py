@@ -29,8 +29,9 @@ from tondo.features.offline.iceberg.copies import FOLDER
 from tondo.features.offline.iceberg.files import LakeIO, files_below, remove
 from tondo.features.offline.iceberg.locks import Locks
 from tondo.features.offline.lake_place import LakePlace, former_of, former_place
+from tondo.features.system.files import atomic_write
 from tondo.features.system.lake_files import file_system, is_local, sync
-from tondo.features.system.storage import new_file, replace_object
+from tondo.features.system.storage import replace_object
 
 First = Callable[[str], None]
 
@@ -149,8 +150,7 @@ def _replace(location: str, content: bytes) -> None:
     if not is_local(location):
         replace_object(files, path, content)
         return
-    partial = str(Path(path).with_name(f".{Path(path).name}"))
-    with new_file(files, partial) as file:
-        file.write(content)
-    sync([partial])
-    files.move(partial, path)
+    file = Path(path)
+    with atomic_write(file, file.with_name(f".{file.name}")) as temporary:
+        temporary.write_bytes(content)
+        sync([str(temporary)])
