@@ -176,7 +176,7 @@ class Predictor:
     ) -> dict[str, object]:
         """Answers with several models, all as they are at one moment."""
         chain = Chain.of(policy.chain or {})
-        snapshot = _Snapshot(self, self._loaded, self._held, may_wait=self.may_wait)
+        snapshot = self._snapshot(self._loaded, self._held, may_wait=self.may_wait)
         # Look up all parts first, so that a retry after NotLoaded logs no prediction twice.
         try:
             shapes = {part.name: snapshot.model(part.model).plan for part in chain.parts}
@@ -404,7 +404,7 @@ class Predictor:
             except NotLoaded as error:
                 desired, needs_thread = error.desired, isinstance(error, NeedsThread)
             if needs_thread:
-                predictor = _Snapshot(predictor, predictor.loaded, predictor._held, may_wait=True)
+                predictor = predictor._snapshot(predictor.loaded, predictor._held, may_wait=True)
                 executor = _APART
             else:
                 predictor = await predictor.having(desired)
@@ -428,7 +428,16 @@ class Predictor:
             if now.key == desired.key:
                 break
             desired = now  # another version was deployed while this one was loaded
-        return _Snapshot(self, loaded, {**self._held, desired.key: model}, may_wait=self.may_wait)
+        return self._snapshot(loaded, {**self._held, desired.key: model}, may_wait=self.may_wait)
+
+    def _snapshot(self, loaded: Loaded, held: HeldModels, *, may_wait: bool) -> Predictor:
+        """The predictor for one request, unaffected by later swaps and by eviction of ``held``.
+
+        It is a shallow copy, which shares the cache, log and counters, and a subclass's overrides.
+        """
+        snapshot = copy.copy(self)
+        snapshot._loaded, snapshot._held, snapshot.may_wait = loaded, held, may_wait
+        return snapshot
 
     def _service(self, name: str) -> OnlineFeatures:
         try:
@@ -436,29 +445,6 @@ class Predictor:
         except KeyError:
             hint = near_names(name, list(self._loaded.services))
             raise NotFound(f"feature service {name!r} is not served", hint) from None
-
-
-class _Snapshot(Predictor):
-    """The predictor for one request, unaffected by later swaps and by eviction of ``held`` models.
-
-    It shares its parent's cache, log and counters, so it does not call the base constructor.
-    """
-
-    def __init__(
-        self, parent: Predictor, loaded: Loaded, held: HeldModels, *, may_wait: bool
-    ) -> None:
-        self._loaded = loaded
-        self._held = held
-        self.may_wait = may_wait
-
-        self.clock = parent.clock
-        self._log = parent._log
-        self._metrics = parent._metrics
-        self._models = parent._models
-        self._watched = parent._watched
-        self.policies = parent.policies
-        self.degraded = parent.degraded
-        self.fallback_counts = parent.fallback_counts
 
 
 def _answer(

@@ -63,3 +63,13 @@ def test_a_predictor_loads_a_model_by_either_keyword(keyword: str) -> None:
 def test_a_moved_module_is_the_same_under_its_old_name(prefix: str, name: str) -> None:
     current = importlib.import_module(f"tondo.examples.{name}")
     assert importlib.import_module(f"{prefix}app.{name}") is current
+
+
+def test_a_subclass_of_predictor_also_answers_after_a_load() -> None:
+    from tondo.serving import DesiredModel, Predictor
+
+    class Custom(Predictor):
+        pass
+
+    predictor = Custom(Mock(now=lambda: 0), Mock(), Mock(), Mock(loaded=AsyncMock()))
+    assert type(asyncio.run(predictor.having(DesiredModel("fraud", 1, "path", "digest")))) is Custom
