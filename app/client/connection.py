@@ -14,6 +14,7 @@ from tondo.app.access.roles import PROJECT_HEADER
 from tondo.app.errors import NotFound, Unavailable
 from tondo.app.installation.http import problem
 from tondo.features.reading.files import data_files, is_partition
+from tondo.features.system.files import atomic_write
 from tondo.features.system.progress import Advance
 
 if TYPE_CHECKING:
@@ -123,14 +124,13 @@ class Connection:
 
     def _fetch(self, id: str, out: Path) -> None:
         """Writes a file that work has made, whole or not at all."""
-        part = out.with_name(f".{out.name}.part")
-        try:
-            with self._asked("GET", f"/files/{id}", {}) as answer, part.open("wb") as target:
-                for piece in answer.iter_bytes():
-                    target.write(piece)
-            part.replace(out)
-        finally:
-            part.unlink(missing_ok=True)
+        with (
+            atomic_write(out, out.with_name(f".{out.name}.part")) as temporary,
+            self._asked("GET", f"/files/{id}", {}) as answer,
+            temporary.open("wb") as target,
+        ):
+            for piece in answer.iter_bytes():
+                target.write(piece)
 
     def _data(self, answer: httpx.Response) -> Any:
         if "json" not in answer.headers.get("content-type", ""):
