@@ -14,7 +14,7 @@ import psycopg
 from psycopg import pq
 
 from tondo.app.errors import BadInput, Conflict, Unavailable
-from tondo.app.installation.postgres_dialect import FOUNDATION
+from tondo.app.installation.postgres_foundation import FOUNDATION
 from tondo.app.installation.postgres_link import Link, connected, lent
 from tondo.training.gallery.database import Connection, Database, DialectSql, Rows, Upgrade
 from tondo.training.gallery.database_file import empty_tables
