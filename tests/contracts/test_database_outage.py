@@ -21,7 +21,7 @@ def test_changes_are_refused_until_the_database_is_back() -> None:
         with SqlGallery(place, clock) as writer, SqlGallery(place, clock, read_only=True) as reader:
             writer.create(draft(1))
             assert len(reader.list(FAMILY)) == 1
-            server.process.kill()
+            server.kill()
             for change in (lambda: writer.create(draft(2)), lambda: reader.list(FAMILY)):
                 with pytest.raises(Unavailable, match="does not answer"):
                     change()

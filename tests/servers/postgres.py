@@ -7,9 +7,10 @@ import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import psutil
 import psycopg
 
 from tests.servers.process import ServerProcess, missing
@@ -64,6 +65,15 @@ class PostgresServer:
         """Starts it, with the data that it had."""
         (self._data / "postmaster.pid").unlink(missing_ok=True)
         self.process.start(self._is_ready, _START_SECONDS)
+
+    def kill(self) -> None:
+        """Kills the server with its backends, which would otherwise answer a little longer."""
+        pid = int((self._data / "postmaster.pid").read_text().split()[0])
+        backends = psutil.Process(pid).children()
+        self.process.kill()
+        for backend in backends:
+            with suppress(psutil.NoSuchProcess):
+                backend.kill()
 
     def _is_ready(self) -> bool:
         try:
