@@ -1,0 +1,59 @@
+"""JSON data that training produces and the control API returns unchanged."""
+
+from typing import Any, NotRequired
+
+from typing_extensions import TypedDict
+
+
+class ModelAnswer(TypedDict):
+    """The kind of a model's output, with the names of its parts or the width of its vector."""
+
+    kind: str
+    names: NotRequired[list[str]]
+    width: NotRequired[int]
+
+
+class ModelInputs(TypedDict, total=False):
+    """The keys, request fields and features that a model reads; ``learned_until`` is UTC µs."""
+
+    entities: dict[str, str]
+    request: dict[str, str]
+    features: list[str]
+    label: str
+    left_out: list[str]
+    learned_until: int
+
+
+class ModelOrigin(TypedDict, total=False):
+    """The exported version that a model was imported from; empty if it was registered here."""
+
+    version: str
+    key: str
+    parents: list[str]
+    held: str
+    imported_by: str
+    origin: "ModelOrigin"
+
+
+class TuningTrial(TypedDict):
+    """A trial with its validation metric; ``noise`` is the standard error, null if not measured."""
+
+    trial: int
+    state: str
+    value: float | None
+    noise: float | None
+    rounds: int
+    seconds: float
+    parameters: dict[str, Any]
+    reason: str
+
+
+class TuningSummary(TypedDict):
+    """The trials of a search, best first; those in ``alike`` are within noise of the best."""
+
+    metric: str
+    best: int
+    alike: list[int]
+    seconds: float
+    trials: list[TuningTrial]
+    noPlot: NotRequired[str]
