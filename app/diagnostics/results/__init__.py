@@ -1,0 +1,1 @@
+"""Results of the diagnostic operations. Times are RFC 3339 in UTC."""

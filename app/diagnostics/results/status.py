@@ -1,0 +1,40 @@
+"""Results of ``tondo status``, ``tondo doctor`` and ``tondo logs``."""
+
+from typing import Any
+
+from typing_extensions import TypedDict
+
+
+class ProcessStatus(TypedDict):
+    """The desired and actual state of a process or deployment, and why they differ."""
+
+    process: str
+    desired: str
+    running: str
+    why: str
+
+
+class DoctorFinding(TypedDict):
+    """One check of the installation; ``state`` is ``ok``, ``notice`` or ``broken``."""
+
+    check: str
+    state: str
+    found: str
+    hint: str
+
+
+class NextStep(TypedDict):
+    """The suggested next command; empty if there is none."""
+
+    command: str
+
+
+class LogEntry(TypedDict):
+    """A log line or a logged prediction; ``about`` has any extra fields that were logged."""
+
+    at: str
+    source: str
+    node: str
+    level: str
+    text: str
+    about: dict[str, Any]

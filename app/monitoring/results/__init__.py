@@ -1,0 +1,1 @@
+"""Results of the monitoring operations. Times are RFC 3339 in UTC unless stated otherwise."""

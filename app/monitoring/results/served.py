@@ -1,0 +1,94 @@
+"""Results on logged predictions and the consistency of their features."""
+
+from typing import Any, NotRequired
+
+from typing_extensions import TypedDict
+
+
+class ConsistencyGap(TypedDict):
+    """How long (µs) the oldest event not yet online had waited at a request; null if none had."""
+
+    p50: float | None
+    p99: float | None
+    max: float | None
+
+
+class ColumnConsistency(TypedDict):
+    """A feature's served and recomputed values; ``smape`` is their mean relative difference."""
+
+    column: str
+    values: int
+    both_null: int
+    served_null: int
+    recomputed_null: int
+    different: int
+    smape: float | None
+    differences_at_q: int
+
+
+class ConsistencyCheck(TypedDict):
+    """The served features of a service compared with their offline recomputation.
+
+    ``mismatches`` differ given the events that were online, and should be 0. ``differences_at_q``
+    differ given all events up to the time of the request, so they include the effect of lag.
+    """
+
+    service: str
+    rows: int
+    log_rows: int
+    values: int
+    mismatches: int
+    differences_at_q: int
+    gap: ConsistencyGap
+    columns: list[ColumnConsistency]
+
+
+class RecordedConsistencyCheck(TypedDict):
+    """The time (UTC µs) and totals of a service's latest consistency check."""
+
+    at: int
+    values: int
+    mismatches: int
+
+
+class RecomputedFeature(TypedDict):
+    """A feature's offline value, if it was requested."""
+
+    recomputed: NotRequired[Any]
+    same: NotRequired[bool | None]
+
+
+class LoggedFeature(RecomputedFeature):
+    """A feature as it was served; ``same`` is null if it can no longer be compared offline."""
+
+    feature: str
+    value: Any
+    state: str
+    substitute: str
+
+
+class _LoggedRequest(TypedDict):
+    request: str
+    at: str
+    model: str
+    entities: dict[str, Any]
+    degradation: int
+    latencyMs: float
+
+
+class LoggedPrediction(_LoggedRequest):
+    """A row of the prediction log; ``degradation`` ranges from 0 (none) to 4 (fallback).
+
+    A prediction of several classes, targets or quantiles is a list of name and value pairs.
+    """
+
+    prediction: float | list[float | None] | list[tuple[str, float | None]] | None
+
+
+class PredictionRecord(_LoggedRequest):
+    """A logged request, with the model that answered it and the features that it read."""
+
+    service: str
+    arm: str
+    fields: dict[str, Any]
+    features: list[LoggedFeature]

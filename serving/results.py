@@ -1,0 +1,58 @@
+"""The response to a prediction request. Times are RFC 3339 in UTC unless stated otherwise."""
+
+from typing import Any, NotRequired
+
+from typing_extensions import TypedDict
+
+PredictedValue = float | dict[str, float | None] | list[float | None] | None
+"""A number, a number for each class, target or quantile, or an embedding."""
+
+
+class AnsweringModel(TypedDict):
+    """The model that answered; ``version`` is 0 for a chain or a fallback constant."""
+
+    family: str
+    version: int
+    arm: str
+
+
+class PredictionDegradation(TypedDict):
+    """How degraded a response is, from level 0 (not at all) to 4 (a fallback answered)."""
+
+    level: int
+    features: dict[str, str]
+    snapshot: NotRequired[str]
+    fallback: NotRequired[str]
+    reason: NotRequired[str]
+
+
+class ServedPosition(TypedDict):
+    """The events that a view's values include: up to ``cut`` (UTC µs) and these stream offsets."""
+
+    version: int
+    cut: int
+    offsets: list[int]
+
+
+class ServedProvenance(TypedDict):
+    """Where a feature value came from; ``tier`` is the cache or store, or null if none was read."""
+
+    value: Any
+    state: str
+    substitute: str
+    at: str
+    position: ServedPosition | None
+    tier: str | None
+    age_s: float | None
+
+
+class PredictionResponse(TypedDict):
+    """One prediction per row, with ``provenance`` if it was requested and ``parts`` for a chain."""
+
+    predictions: list[PredictedValue]
+    model: AnsweringModel
+    degradation: PredictionDegradation
+    request_id: str
+    predicted_classes: NotRequired[list[str | None]]
+    provenance: NotRequired[list[dict[str, ServedProvenance]]]
+    parts: NotRequired[dict[str, AnsweringModel]]
