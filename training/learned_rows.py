@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 import numpy.typing as npt
@@ -25,10 +25,11 @@ from tondo.training.canvas import CanvasModel
 from tondo.training.dataset import Dataset
 from tondo.training.elsewhere import latest_row_of
 from tondo.training.gallery import ModelVersion
+from tondo.training.results import ModelInputs
 from tondo.training.spine import LABEL
 
 Mask = npt.NDArray[np.bool_]
-LEARNED_UNTIL = "learned_until"
+LEARNED_UNTIL: Final = "learned_until"
 """A version's inputs have this time (UTC µs) if its own ``prepare`` step moved its periods."""
 _TIME = pa.timestamp("us", tz="UTC")
 
@@ -73,7 +74,7 @@ def learned_rows(version: ModelVersion, training_sets: Path) -> LearnedRows:
         return LearnedRows(until)
 
 
-def moved_end(model: CanvasModel, dataset: Dataset) -> dict[str, int]:
+def moved_end(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     """Records when a model's training rows end, if that is later than its split says."""
     declared, time = model.split.ends().get("validate_until"), model.spine.time
     tables = [part.table for part in (dataset.train, dataset.validate)]

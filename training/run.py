@@ -34,6 +34,7 @@ from tondo.training.declared_types import declared_type_remarks
 from tondo.training.elsewhere import IMPORTED, UNTIL, latest_row, may_know, why_tested_on_learned
 from tondo.training.evaluation import Evaluation
 from tondo.training.evaluation_page import measured, page_numbers, write_numbers, write_page
+from tondo.training.evaluation_page.results import PageMeasurements
 from tondo.training.gallery import Gallery, Lineage, Metric, ModelVersion
 from tondo.training.learnable_rows import overlap
 from tondo.training.learned_rows import LearnedRows, moved_end
@@ -47,6 +48,7 @@ from tondo.training.plots import plot_evaluation
 from tondo.training.progress import Progress, Report, silent
 from tondo.training.promotion import Decision, Hold, Promote, decide
 from tondo.training.provenance import CodeState, environment
+from tondo.training.results import ModelInputs
 from tondo.training.retrieval import items_of, judged
 from tondo.training.stepping import Caching, Elsewhere, StepDone, Stepper
 from tondo.training.steps import RunContext
@@ -175,7 +177,7 @@ def _evaluate_and_register(
     }
     comparison, decision, remarks = _gated(model, inputs, dataset, fitted, package, evaluation)
     stepper.remarks.extend(remarks)
-    measurements = stepper.once(
+    measurements: PageMeasurements = stepper.once(
         "page",
         [stepper.outputs[name].digest for name in ("prepare", "assemble")],
         partial(measured, model, dataset, package),
@@ -378,7 +380,7 @@ def _draft(
             "entities": dict(plan.key_columns),
             "request": dict(plan.request_columns),
             "features": [column.name for column in dataset.columns],
-            **({"label": inputs.label} if inputs.label else {}),
+            **(ModelInputs(label=inputs.label) if inputs.label else ModelInputs()),
             **_left_out(model, dataset),
             **moved_end(model, dataset),
         },
@@ -389,7 +391,7 @@ def _draft(
     )
 
 
-def _left_out(model: CanvasModel, dataset: Dataset) -> dict[str, list[str]]:
+def _left_out(model: CanvasModel, dataset: Dataset) -> ModelInputs:
     """The features that the model cannot read; empty if it declares its columns."""
     read = {name for column in dataset.columns for name in column.expr.names()}
     expected = read | model.left_out

@@ -84,6 +84,7 @@ ONLY_HERE_MAY = {
     "training/package/structure/": {"google", "onnx", "safetensors"},
     "training/evaluation_page/rendering": {"jinja2"},
     "training/plots": {"matplotlib"},
+    "training/results": {"typing_extensions"},
     "training/tuning/on_ray": {"optuna", "ray"},
     "training/tuning/search": {"optuna"},
     "training/tuning/space": {"yaml"},

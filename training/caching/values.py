@@ -23,7 +23,6 @@ from tondo.features.errors import BadInput, DamagedData
 from tondo.features.language.expressions import micros
 from tondo.training.package import Package, load_package
 
-Data = Any
 _ROOM = "tondo.training."
 _PLAIN = (bool, int, str, type(None))
 
@@ -38,7 +37,7 @@ class ValueWriter:
         self._folder = folder
         self._files = 0
 
-    def data(self, value: Any) -> Data:
+    def data(self, value: Any) -> Any:
         """The value as data. Raises BadInput for a type that cannot be read back."""
         if isinstance(value, np.generic):
             value = value.item()
@@ -60,7 +59,7 @@ class ValueWriter:
             return {"path": str(value.absolute())}
         return self._object(value)
 
-    def _object(self, value: Any) -> Data:
+    def _object(self, value: Any) -> Any:
         definition = to_data(value)
         if definition is not value:
             return {"definition": definition}
@@ -79,7 +78,7 @@ class ValueWriter:
         return name
 
 
-def read_value(data: Data, folder: Path, packages: Path) -> Any:
+def read_value(data: Any, folder: Path, packages: Path) -> Any:
     """The value from ``ValueWriter.data`` and its files; a package is copied to ``packages``.
 
     Verify the files first. Raises DamagedData for data of another release.
@@ -87,7 +86,7 @@ def read_value(data: Data, folder: Path, packages: Path) -> Any:
     if isinstance(data, (*_PLAIN, float)):
         return data
 
-    def read(part: Data) -> Any:
+    def read(part: Any) -> Any:
         return read_value(part, folder, packages)
 
     match data:

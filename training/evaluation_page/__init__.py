@@ -6,13 +6,12 @@ or by a later release.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 
 import orjson
 
 from tondo.training.evaluation_page.numbers import measured, page_numbers
+from tondo.training.evaluation_page.results import PageNumbers
 from tondo.training.evaluation_page.thresholds import Costs
 from tondo.training.gallery import ModelVersion
 from tondo.training.package.package import read_json
@@ -20,7 +19,7 @@ from tondo.training.package.package import read_json
 __all__ = ["Costs", "measured", "page_numbers", "write_numbers", "write_page"]
 
 
-def write_numbers(path: Path, numbers: Mapping[str, Any]) -> Path:
+def write_numbers(path: Path, numbers: PageNumbers) -> Path:
     """Writes the numbers of a page."""
     path.write_bytes(orjson.dumps(numbers, option=orjson.OPT_SERIALIZE_NUMPY))
     return path

@@ -3,24 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
 
 import numpy as np
 
+from tondo.training.evaluation_page.results import AnswerSections, TargetErrors
 from tondo.training.evaluation_page.thresholds import threshold_points
 from tondo.training.metrics import Outcomes, levels
 from tondo.training.package.answer import Answer
 from tondo.training.package.arrays import Floats, Ints
 from tondo.training.scores import BINS, calibration
 
-Data = dict[str, Any]
 OTHERS = "all others"
 _MOST_CLASSES = 12
 _BARS = 31
 _PLACES = 10
 
 
-def details(rows: Outcomes, answer: Answer) -> Data:
+def details(rows: Outcomes, answer: Answer) -> AnswerSections:
     """The data of the sections that only this kind of answer has, of the rows with an answer."""
     show = _SHOWN.get(answer.kind)
     if show is None or not len(rows.label):
@@ -29,15 +28,15 @@ def details(rows: Outcomes, answer: Answer) -> Data:
     return show(rows.take(answered), answer) if answered.size else {}
 
 
-def _probability(rows: Outcomes, answer: Answer) -> Data:
+def _probability(rows: Outcomes, answer: Answer) -> AnswerSections:
     bins = calibration(rows.label, rows.score)
-    data: Data = {"calibration": [[b.promised, b.observed, b.rows] for b in bins]}
+    data: AnswerSections = {"calibration": [[b.promised, b.observed, b.rows] for b in bins]}
     if 0 < rows.label.sum() < len(rows.label):
         data["points"] = threshold_points(rows.label, rows.score)
     return data
 
 
-def _classes(rows: Outcomes, answer: Answer) -> Data:
+def _classes(rows: Outcomes, answer: Answer) -> AnswerSections:
     """How often each class was taken for each other one; the rare ones of many are together."""
     actual, said = rows.label.astype(int), rows.parts.argmax(axis=1)
     count = np.bincount(actual[actual >= 0], minlength=len(answer.names))
@@ -52,13 +51,13 @@ def _classes(rows: Outcomes, answer: Answer) -> Data:
     return {"confusion": {"names": names, "rows": matrix.tolist()}}
 
 
-def _values(rows: Outcomes, answer: Answer) -> Data:
+def _values(rows: Outcomes, answer: Answer) -> AnswerSections:
     label = rows.label.reshape(len(rows.label), -1)
     names = answer.names or ("",)
     return {"errors": [_errors(n, label[:, k], rows.parts[:, k]) for k, n in enumerate(names)]}
 
 
-def _errors(name: str, label: Floats, score: Floats) -> Data:
+def _errors(name: str, label: Floats, score: Floats) -> TargetErrors:
     """Means of ten groups by prediction, and a histogram of the errors without their extremes."""
     groups = [g for g in np.array_split(np.argsort(score, kind="stable"), BINS) if g.size]
     error = score - label
@@ -73,11 +72,11 @@ def _errors(name: str, label: Floats, score: Floats) -> Data:
     }
 
 
-def _quantiles(rows: Outcomes, answer: Answer) -> Data:
+def _quantiles(rows: Outcomes, answer: Answer) -> AnswerSections:
     """The share of rows below each quantile, and between the lowest and the highest level."""
     promised, order = levels(answer), np.argsort(levels(answer))
     below = (rows.label[:, None] <= rows.parts).mean(axis=0)
-    data: Data = {"coverage": np.stack([promised, below], axis=1)[order].tolist()}
+    data: AnswerSections = {"coverage": np.stack([promised, below], axis=1)[order].tolist()}
     if len(order) > 1:
         low, high = rows.parts[:, order[0]], rows.parts[:, order[-1]]
         data["between"] = {
@@ -89,7 +88,7 @@ def _quantiles(rows: Outcomes, answer: Answer) -> Data:
     return data
 
 
-def _ranking(rows: Outcomes, answer: Answer) -> Data:
+def _ranking(rows: Outcomes, answer: Answer) -> AnswerSections:
     """The mean label at the top of all groups, as ranked and in the best order."""
     group = rows.group if rows.group is not None else np.zeros(len(rows.label), dtype=np.int64)
     return {
@@ -115,7 +114,7 @@ def _mean_by_place(group: Ints, key: Floats, label: Floats) -> list[float]:
     return [float(value) for value in sums / np.bincount(place[shown])]
 
 
-_SHOWN: Mapping[str, Callable[[Outcomes, Answer], Data]] = {
+_SHOWN: Mapping[str, Callable[[Outcomes, Answer], AnswerSections]] = {
     "probability": _probability,
     "classes": _classes,
     "value": _values,

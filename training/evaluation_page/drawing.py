@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 from tondo.training.evaluation_page.charts import Axis, Chart, Mark, Series, axis_of
+from tondo.training.evaluation_page.results import PageNumbers, TargetErrors
 
-Data = Mapping[str, Any]
 _MOST_CURVES = 2
 _METRICS = {
     "auc": ("AUC", "how often a row with the outcome gets a higher score than one without it: "
@@ -33,7 +32,7 @@ _METRICS = {
 }  # fmt: skip
 
 
-def answer_charts(numbers: Data) -> Iterator[Chart]:
+def answer_charts(numbers: PageNumbers) -> Iterator[Chart]:
     """The charts that this kind of answer has."""
     if "points" in numbers:
         yield from _ranked(numbers["points"])
@@ -47,7 +46,7 @@ def answer_charts(numbers: Data) -> Iterator[Chart]:
         yield _places(numbers["places"])
 
 
-def learning_charts(numbers: Data) -> Iterator[Chart]:
+def learning_charts(numbers: PageNumbers) -> Iterator[Chart]:
     """A curve over the rounds of training for each metric of the validation rows."""
     names = sorted(numbers["curve"], key=lambda name: name != numbers["metric"])
     for name in names[:_MOST_CURVES]:
@@ -103,7 +102,7 @@ def _calibration(bins: list[list[float]]) -> Chart:
     )
 
 
-def _errors(errors: Data) -> Iterator[Chart]:
+def _errors(errors: TargetErrors) -> Iterator[Chart]:
     of = f" of {errors['name']}" if errors["name"] else ""
     points = [(said, actual) for said, actual, _ in errors["groups"]]
     axis = axis_of("", [value for point in points for value in point])

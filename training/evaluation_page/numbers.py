@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from typing import Any
 
 import numpy as np
 import pyarrow.compute as pc
@@ -14,6 +13,7 @@ from tondo.training.dataset import Dataset, Split
 from tondo.training.evaluation import Evaluation, outcomes, segment_rows
 from tondo.training.evaluation_page.answers import details
 from tondo.training.evaluation_page.remarks import remarks
+from tondo.training.evaluation_page.results import PageMeasurements, PageNumbers, SegmentSize
 from tondo.training.evaluation_page.worth import worth
 from tondo.training.metrics import MEASURES, RISING, Outcomes
 from tondo.training.package import Package
@@ -24,7 +24,6 @@ from tondo.training.promotion import Decision, Promote
 from tondo.training.retrieval import items_of, judged
 from tondo.training.trainers.port import FittedModel
 
-Data = dict[str, Any]
 FORMAT = 1
 _ENOUGH_ROWS = 2_000
 _DRAWS = 100
@@ -33,7 +32,7 @@ _MOST_ROWS, _LEAST_ROWS, _CELLS = 5_000, 500, 50_000
 _NORMAL = 1.96
 
 
-def measured(model: CanvasModel, dataset: Dataset, package: Package) -> Data:
+def measured(model: CanvasModel, dataset: Dataset, package: Package) -> PageMeasurements:
     """What the rows of the three splits say about a package, beyond its metrics."""
     runtime, answer = judged(package, items_of(dataset)), dataset.answer
     splits = dataset.read_by(package).splits()
@@ -58,13 +57,13 @@ def measured(model: CanvasModel, dataset: Dataset, package: Package) -> Data:
 def page_numbers(
     model: CanvasModel,
     package: Package,
-    measurements: Mapping[str, Any],
+    measurements: PageMeasurements,
     evaluation: Evaluation,
     baselines: Mapping[str, Evaluation],
     champion: Mapping[str, float | None] | None,
     fitted: FittedModel,
     decision: Decision,
-) -> Data:
+) -> PageNumbers:
     """The data of the page: what was ``measured``, and what the run knows anyway."""
     return {
         "format": FORMAT,
@@ -74,7 +73,7 @@ def page_numbers(
         "rising": sorted(RISING),
         "promote": isinstance(decision, Promote),
         "why": decision.why,
-        "metrics": [[m.name, m.split, m.segment, m.value] for m in evaluation.metrics],
+        "metrics": [(m.name, m.split, m.segment, m.value) for m in evaluation.metrics],
         "champion": None if champion is None else dict(champion),
         "baselines": {name: each.numbers() for name, each in baselines.items()},
         "curve": {name: list(values) for name, values in fitted.curve.items()},
@@ -100,9 +99,9 @@ def _period(split: Split, time: str) -> list[str | None]:
     ]
 
 
-def _segments(model: CanvasModel, dataset: Dataset, test: Outcomes) -> Data:
+def _segments(model: CanvasModel, dataset: Dataset, test: Outcomes) -> dict[str, SegmentSize]:
     """The number of rows of each segment, and how far its primary metric may be off."""
-    segments = {}
+    segments: dict[str, SegmentSize] = {}
     for column in model.segments:
         for value, rows in segment_rows(dataset.test.table, column):
             some = test.take(np.asarray(rows))

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
-from typing import Any
+from typing import Final
 
 import jinja2
 
@@ -14,15 +14,15 @@ from tondo.features.errors import DamagedData
 from tondo.training.elsewhere import IMPORTED, UNTIL
 from tondo.training.evaluation_page.drawing import answer_charts, learning_charts, words_of
 from tondo.training.evaluation_page.numbers import FORMAT
+from tondo.training.evaluation_page.results import FeatureImportance, PageNumbers
 from tondo.training.evaluation_page.thresholds import Costs, by_ratio, table
 from tondo.training.gallery import ModelVersion
 from tondo.training.splits import ENDS
 
-Data = Mapping[str, Any]
 _PARTS = {"class": "Class", "target": "Value", "quantile": "Quantile"}
 
 
-def render(numbers: Data, version: ModelVersion, costs: Costs | None = None) -> str:
+def render(numbers: PageNumbers, version: ModelVersion, costs: Costs | None = None) -> str:
     """The page of a version. Raises DamagedData for numbers that this release does not know."""
     if numbers.get("format") != FORMAT:
         raise DamagedData(
@@ -66,9 +66,9 @@ def template(path: Path) -> jinja2.Template:
     return environment.get_template(path.name)
 
 
-def _metric_rows(numbers: Data) -> list[Data]:
+def _metric_rows(numbers: PageNumbers) -> list[dict[str, object]]:
     """The metrics of whole splits, with a row for each name and the primary one first."""
-    rows: dict[str, dict[str, Any]] = {}
+    rows: dict[str, dict[str, object]] = {}
     for name, split, segment, value in numbers["metrics"]:
         if not segment:
             title, meaning = words_of(name)
@@ -80,9 +80,9 @@ def _metric_rows(numbers: Data) -> list[Data]:
     ]
 
 
-def _of_parts(numbers: Data) -> Data:
+def _of_parts(numbers: PageNumbers) -> dict[str, object]:
     """The metrics of each class, target or quantile."""
-    parts: dict[str, dict[str, Any]] = {}
+    parts: dict[str, dict[str, object]] = {}
     title = ""
     for name, _, segment, value in numbers["metrics"]:
         kind, _, part = segment.partition("=")
@@ -93,7 +93,7 @@ def _of_parts(numbers: Data) -> Data:
     return {"parts": parts, "part_title": title, "part_metrics": metrics}
 
 
-def _segments(numbers: Data) -> list[Data]:
+def _segments(numbers: PageNumbers) -> list[dict[str, object]]:
     """The groups of test rows with their metrics."""
     segments = {name: {"name": name, **about} for name, about in numbers["segments"].items()}
     for name, _, segment, value in numbers["metrics"]:
@@ -102,12 +102,12 @@ def _segments(numbers: Data) -> list[Data]:
     return list(segments.values())
 
 
-def _of_features(features: Sequence[Data]) -> Data:
+def _of_features(features: Sequence[FeatureImportance]) -> dict[str, object]:
     """The features, those first that the model would miss most."""
-    keys = ("permutation", "shap", "gain")
+    keys: Final = ("permutation", "shap", "gain")
     most = {key: max((row[key] or 0.0 for row in features), default=0.0) for key in keys}
 
-    def weight(row: Data) -> tuple[float, ...]:
+    def weight(row: FeatureImportance) -> tuple[float, ...]:
         return tuple(-(row[key] or 0.0) for key in keys)
 
     return {
@@ -117,7 +117,7 @@ def _of_features(features: Sequence[Data]) -> Data:
     }
 
 
-def _about(numbers: Data, version: ModelVersion) -> dict[str, str]:
+def _about(numbers: PageNumbers, version: ModelVersion) -> dict[str, str]:
     line = version.lineage
     created = datetime.fromtimestamp(version.created_at / 1e6, UTC)
     periods = {

@@ -8,6 +8,7 @@ from typing import Any
 
 import numpy as np
 
+from tondo.training.evaluation_page.results import FeatureImportance
 from tondo.training.metrics import MEASURES, RISING, Outcomes
 from tondo.training.package import Package, Runtime
 from tondo.training.package.answer import Answer
@@ -29,7 +30,7 @@ _CLEAR = 0.3
 
 def worth(
     package: Package, runtime: Runtime, matrix: Matrix, rows: Outcomes, metric: str
-) -> list[dict[str, Any]]:
+) -> list[FeatureImportance]:
     """For each column of the model: ``gain``, ``permutation`` and ``shap``, None if unknown.
 
     ``gain`` is its share in what all splits have gained. ``permutation`` is how much worse the
@@ -40,8 +41,10 @@ def worth(
     lost = shuffled(package.manifest.answer, runtime, matrix, rows, metric, columns)
     gained, shap, directions = _of_trees(package, runtime, matrix, columns)
     parts = zip(feature_names(package), gained, lost, shap, directions, strict=True)
-    keys = ("name", "gain", "permutation", "shap", "direction")
-    return [dict(zip(keys, part, strict=True)) for part in parts]
+    return [
+        {"name": name, "gain": gain, "permutation": loss, "shap": effect, "direction": direction}
+        for name, gain, loss, effect, direction in parts
+    ]
 
 
 def shuffled(

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, fields
 from typing import Any
 
 from tondo.features.errors import BadInput, Conflict, DamagedData
+from tondo.training.results import ModelInputs, ModelOrigin
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _FAMILY = re.compile(r"[a-z0-9_]+(\.[a-z0-9_]+)*")
@@ -47,7 +48,7 @@ class Lineage:
     features: Mapping[str, str] = field(default_factory=dict)
     parents: tuple[int, ...] = ()
     environment: Mapping[str, str] = field(default_factory=dict)
-    origin: Mapping[str, Any] = field(default_factory=dict)
+    origin: ModelOrigin = field(default_factory=ModelOrigin)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +70,7 @@ class ModelVersion:
     lineage: Lineage = field(default_factory=Lineage)
     framework: str = ""
     runtime: str = ""
-    inputs: Mapping[str, Any] = field(default_factory=dict)
+    inputs: ModelInputs = field(default_factory=ModelInputs)
     profile: Mapping[str, float] = field(default_factory=dict)
     owner: str = ""
     description: str = ""

@@ -14,6 +14,7 @@ import pyarrow as pa
 from tondo.features.errors import DamagedData
 from tondo.features.values.dtypes import DType, from_arrow
 from tondo.training.package.arrays import Floats
+from tondo.training.results import ModelAnswer
 
 SINGLE = ("probability", "value", "ranking", "retrieval")
 """The kinds of answers that are one number."""
@@ -138,10 +139,14 @@ class Answer:
             return rows
         return [dict(zip(self.names, row, strict=True)) for row in rows]
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> ModelAnswer:
         """The kind with the names or the length, as JSON data."""
-        parts = {"names": list(self.names), "width": self.width}
-        return {"kind": self.kind, **{name: value for name, value in parts.items() if value}}
+        data: ModelAnswer = {"kind": self.kind}
+        if self.names:
+            data["names"] = list(self.names)
+        if self.width:
+            data["width"] = self.width
+        return data
 
     def likeliest(self, scores: Floats) -> list[str | None]:
         """The most probable class of each row, None if a score is NaN; [] for other answers."""

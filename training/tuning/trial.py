@@ -12,6 +12,7 @@ import numpy as np
 import orjson
 
 from tondo.training.metrics import RISING
+from tondo.training.results import TuningSummary
 
 DONE, STOPPED, FAILED = "done", "stopped", "failed"
 TRIALS = "trials.json"
@@ -51,7 +52,7 @@ def ranked(trials: Trials, metric: str) -> list[Trial]:
     return sorted(done, key=lambda trial: (sign * (trial.value or 0.0), trial.number))
 
 
-def summary(trials: Trials, metric: str) -> dict[str, Any]:
+def summary(trials: Trials, metric: str) -> TuningSummary:
     """All trials as data, the best first, then those without a value that counts.
 
     ``noise`` is the standard error of a value. ``alike`` lists the trials that are as good as the
@@ -99,9 +100,9 @@ def fold_values(trials: Trials, number: int) -> list[float]:
     return [t.value for t in folds if t is not None and t.value is not None]
 
 
-def found_trials(folder: Path) -> Mapping[str, Any]:
+def found_trials(folder: Path) -> TuningSummary:
     """The ranked trials of a run; see ``summary``."""
-    trials: Mapping[str, Any] = orjson.loads((folder / TRIALS).read_bytes())
+    trials: TuningSummary = orjson.loads((folder / TRIALS).read_bytes())
     return trials
 
 

@@ -25,10 +25,9 @@ _LARGEST_CATEGORY = 1 << 24
 """Larger numbers are not exact as float32, in which XGBoost keeps categories."""
 _ROOT = 2**31 - 1
 """The parent of a root."""
-Data = Mapping[str, Any]
 
 
-def check_booster(model: Data, columns: int) -> None:
+def check_booster(model: Mapping[str, Any], columns: int) -> None:
     """Raises DamagedData unless a model is valid, for ``columns`` columns."""
     learner = model["learner"]
     parts = _checked_parts(learner["learner_model_param"], columns)
@@ -42,7 +41,7 @@ def check_booster(model: Data, columns: int) -> None:
     _check_trees(booster["model"], columns, parts)
 
 
-def _checked_parts(learner: Data, columns: int) -> int:
+def _checked_parts(learner: Mapping[str, Any], columns: int) -> int:
     """The number of scores per row."""
     _equal("num_feature", int(learner["num_feature"]), columns)
     if not _SCORES.fullmatch(learner["base_score"]):
@@ -53,7 +52,7 @@ def _checked_parts(learner: Data, columns: int) -> int:
     return parts
 
 
-def _check_trees(model: Data, columns: int, parts: int) -> None:
+def _check_trees(model: Mapping[str, Any], columns: int, parts: int) -> None:
     trees = model["trees"]
     _equal("num_trees", int(model["gbtree_model_param"]["num_trees"]), len(trees))
     _equal("tree_info", len(model["tree_info"]), len(trees))
@@ -69,7 +68,7 @@ def _check_trees(model: Data, columns: int, parts: int) -> None:
         _check_nodes(trees, columns)
 
 
-def _check_nodes(trees: Sequence[Data], columns: int) -> None:
+def _check_nodes(trees: Sequence[Mapping[str, Any]], columns: int) -> None:
     for tree in trees:
         _check_sizes(tree, columns)
     sizes = np.array([len(tree["left_children"]) for tree in trees])
@@ -99,7 +98,7 @@ def _placed(children: Ints, first: Ints, end: Ints) -> Ints:
     return placed
 
 
-def _check_sizes(tree: Data, columns: int) -> None:
+def _check_sizes(tree: Mapping[str, Any], columns: int) -> None:
     parameters = tree["tree_param"]
     nodes = int(parameters["num_nodes"])
     _equal("num_feature of a tree", int(parameters["num_feature"]), columns)
@@ -128,7 +127,7 @@ def _check_sizes(tree: Data, columns: int) -> None:
         raise DamagedData("a category of its trees is out of range")
 
 
-def _ints(data: Data, name: str) -> Ints:
+def _ints(data: Mapping[str, Any], name: str) -> Ints:
     array = np.asarray(data[name])
     if array.ndim != 1 or (array.size and array.dtype.kind not in "biu"):
         raise DamagedData(f"{name} has values that are not integers")

@@ -1,0 +1,98 @@
+"""The numbers of an evaluation page, as they are stored with a version.
+
+Only the current release builds them, but the page must also render those of earlier ones.
+"""
+
+from typing import Any, TypedDict
+
+from tondo.training.results import ModelAnswer
+
+
+class ConfusionMatrix(TypedDict):
+    """Counts of test rows, with a row per actual class and a column per predicted class."""
+
+    names: list[str]
+    rows: list[list[int]]
+
+
+class ErrorHistogram(TypedDict):
+    """A histogram of predicted minus actual values, with one more edge than counts."""
+
+    edges: list[float]
+    counts: list[int]
+
+
+class TargetErrors(TypedDict):
+    """The errors of a regression target; each group is [mean prediction, mean label, rows]."""
+
+    name: str
+    groups: list[list[float]]
+    histogram: ErrorHistogram
+    mean: float
+    quantiles: list[float]
+
+
+class QuantileInterval(TypedDict):
+    """The coverage and mean width of the outermost quantiles, and how often quantiles cross."""
+
+    names: list[str]
+    share: float
+    width: float
+    crossed: float
+
+
+class AnswerSections(TypedDict, total=False):
+    """The sections that depend on the kind of answer."""
+
+    calibration: list[list[float]]  # predicted probability, observed rate, rows
+    points: list[list[Any]]  # threshold (None for never), hits, false alarms
+    confusion: ConfusionMatrix
+    errors: list[TargetErrors]
+    coverage: list[list[float]]  # quantile level, share of labels below it
+    between: QuantileInterval
+    places: list[list[float]]  # rank, mean label, mean label in the best order
+
+
+class SegmentSize(TypedDict):
+    """The number of test rows in a segment, and the margin of error of its primary metric."""
+
+    rows: int
+    margin: float | None
+
+
+class FeatureImportance(TypedDict):
+    """Three measures of a feature's importance, None if unknown; see ``worth``."""
+
+    name: str
+    gain: float | None
+    permutation: float | None
+    shap: float | None
+    direction: str
+
+
+class PageMeasurements(AnswerSections):
+    """What is measured only for the page; ``rows``, ``periods`` and ``margins`` are by split."""
+
+    rows: dict[str, int]
+    periods: dict[str, list[str | None]]
+    margins: dict[str, dict[str, float | None]]
+    segments: dict[str, SegmentSize]
+    features: list[FeatureImportance]
+    unit: str
+    remarks: list[str]
+
+
+class PageNumbers(PageMeasurements):
+    """Everything that is needed to render the page."""
+
+    format: int
+    answer: ModelAnswer
+    metric: str
+    rising: list[str]
+    promote: bool
+    why: str
+    metrics: list[tuple[str, str, str, float | None]]  # name, split, segment, value
+    champion: dict[str, float | None] | None
+    baselines: dict[str, dict[str, float | None]]
+    curve: dict[str, list[float | None]]
+    best_round: int
