@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from tondo.app.client.arguments import Length, as_texts, length_text
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, Result
+from tondo.app.client.results import Listing, as_result
 from tondo.app.errors import AppError, TondoError, Usage
 from tondo.app.installation.current_project import project_here
 from tondo.app.terminal.progress import progress
@@ -19,7 +19,9 @@ from tondo.features.system.lazy import lazy_module
 from tondo.features.system.progress import Advance, no_progress
 
 if TYPE_CHECKING:
+    from tondo.app.catalog.results import ResourceDocument
     from tondo.app.runs import operations
+    from tondo.app.runs.results import FinishedRun, ListedRun, ResultOnlyKeys, RunDetails, RunState
 else:
     operations = lazy_module("tondo.app.runs.operations")
 
@@ -40,7 +42,7 @@ class RunMethods(Calls):
         why: str = "",
         sample: str = "",
         **settings: Any,
-    ) -> Result:
+    ) -> FinishedRun:
         """Trains a model and registers the version. Raises the reason if it fails.
 
         ``settings`` are parameters of the run, such as ``max_depth=4``. With a ``sample`` of the
@@ -65,7 +67,7 @@ class RunMethods(Calls):
         local: bool | None = None,
         why: str = "",
         **ranges: Any,
-    ) -> Result:
+    ) -> FinishedRun:
         """Finds the best hyperparameters of a model, and trains and registers it with them.
 
         ``ranges`` say what to try, such as ``max_depth="2..8"``; by default, the model does.
@@ -81,7 +83,7 @@ class RunMethods(Calls):
         request: Mapping[str, Any],
         project: str | Path | None = None,
         advance: Advance = no_progress,
-    ) -> Result:
+    ) -> FinishedRun:
         """Trains in this process, given the other fields of the route ``POST /runs``."""
         what = "the data is elsewhere, so no model can be trained in this process"
         raise Usage(what, "Train it there: leave out local.")
@@ -112,7 +114,7 @@ class RunMethods(Calls):
             )
 
     @abstractmethod
-    def resource(self, kind: str, name: str) -> Result:
+    def resource(self, kind: str, name: str) -> ResourceDocument:
         """A resource with its status and history."""
 
     def _is_other_code(self, origin: Path) -> bool:
@@ -125,7 +127,7 @@ class RunMethods(Calls):
         request: Mapping[str, Any],
         project: str | Path | None,
         is_local: bool | None,
-    ) -> Result:
+    ) -> FinishedRun:
         self._warn_of_other_code(model, project)
         with progress(f"train {model}") as advance:
             if is_local or (is_local is None and self._why_here(model, request, project)):
@@ -137,7 +139,7 @@ class RunMethods(Calls):
                 self.cancel_run(run)
                 raise
 
-    def _ended(self, run: Mapping[str, Any]) -> Result:
+    def _ended(self, run: RunDetails) -> FinishedRun:
         """A run with its result on the same level. Raises the reason if it failed."""
         from tondo.app.catalog.run_status import CANCELLED, FAILED
         from tondo.app.installation.jobs.files import error_of
@@ -146,17 +148,19 @@ class RunMethods(Calls):
             raise error_of(error["type"], error["what"], error["hint"])
         if run["phase"] in (CANCELLED, FAILED):
             raise AppError(run["message"], f"Run: tondo why Run/{run['run']}")
-        return Result({**run, **run.get("result", {})})
+        missing: ResultOnlyKeys = {}
+        finished: FinishedRun = {**run, **run.get("result", missing)}
+        return as_result(finished)
 
-    def runs(self, family: str = "", limit: int = 100) -> Listing[dict[str, Any]]:
+    def runs(self, family: str = "", limit: int = 100) -> Listing[ListedRun]:
         """Training runs, the newest first."""
         return Listing(self._do(operations.list_runs, family=family, limit=limit))
 
-    def run(self, name: str) -> Result:
+    def run(self, name: str) -> RunDetails:
         """Everything about a run, which the end of its name or its version may stand for."""
-        return Result(self._do(operations.show_run, run=name))
+        return as_result(self._do(operations.show_run, run=name))
 
-    def follow_run(self, name: str, advance: Advance = no_progress) -> Result:
+    def follow_run(self, name: str, advance: Advance = no_progress) -> RunDetails:
         """Reports the progress of a run until it ends; returns the run."""
         from tondo.app.catalog.run_status import OPEN
 
@@ -164,8 +168,8 @@ class RunMethods(Calls):
             if run["progress"]:
                 advance(*run["progress"])
             sleep(_POLL_S)
-        return Result(run)
+        return as_result(run)
 
-    def cancel_run(self, name: str) -> Result:
+    def cancel_run(self, name: str) -> ListedRun | RunState:
         """Cancels a run, so that it registers no version."""
-        return Result(self._do(operations.cancel, run=name))
+        return as_result(self._do(operations.cancel, run=name))

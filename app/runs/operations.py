@@ -15,8 +15,9 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.errors import Conflict, NotFound, TondoError, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation, sent_file
-from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
+from tondo.app.operations.permissions import of_caller, refuse_without, seen
 from tondo.app.operations.subjects import families_in, home_of
+from tondo.app.runs.results import ListedRun, RunDetails, RunState, StartedRun
 from tondo.app.runs.service import runs, training
 from tondo.app.runs.service.model_files import latest_sent, project_of, sent_to
 from tondo.app.runs.service.request import RunRequest, keep_request, new_run_id
@@ -103,7 +104,7 @@ def list_runs(
     who: Identity,
     family: str = "",
     limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
-) -> list[Data]:
+) -> list[ListedRun]:
     """Training runs, the newest first."""
     families = families_in(platform)
 
@@ -115,13 +116,13 @@ def list_runs(
 
 
 @operation("GET", "/runs/{run}", Role.VIEWER)
-def show_run(platform: Platform, run: str) -> Data:
+def show_run(platform: Platform, run: str) -> RunDetails:
     """Everything about one run."""
     return runs.describe(platform, runs.find_run(platform, run))
 
 
 @operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN)
-def train(platform: Platform, who: Identity, request: Training) -> Data:
+def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
     """Starts to train a model, with the code on the platform's machine or that the caller sends."""
     name = of_caller(platform, who).called("ModelFamily", request.family)
     seen(who, platform, {"family": name})
@@ -188,6 +189,6 @@ def _project_of(
 
 
 @operation("DELETE", "/runs/{run}", Role.DEVELOPER, noted="Run")
-def cancel(platform: Platform, run: str) -> Data:
+def cancel(platform: Platform, run: str) -> ListedRun | RunState:
     """Cancels a run, so that it registers no version."""
     return runs.cancel(platform, run)

@@ -128,11 +128,15 @@ class RunDetails(ListedRun, RunOutputs):
     report: str
 
 
-class FinishedRun(RunDetails, TrainingDetails):
-    """A successful run, with the keys of its ``result`` repeated at the top level."""
+class ResultOnlyKeys(TrainingDetails, total=False):
+    """The keys that a result adds to its run; absent if the result is on another machine."""
 
-    family: NotRequired[str]
-    toMaterialize: NotRequired[list[str]]
+    family: str
+    toMaterialize: list[str]
+
+
+class FinishedRun(RunDetails, ResultOnlyKeys):
+    """A successful run, with the keys of its ``result`` repeated at the top level."""
 
 
 class RunDifference(TypedDict):

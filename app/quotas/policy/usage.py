@@ -6,7 +6,6 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import Any
 
 from tondo.app.catalog.resources import Resource, Stored
 from tondo.app.catalog.specs import QuotaSpec
@@ -25,10 +24,13 @@ class Used:
     cpu_hours: float = 0.0
     gpu_hours: float = 0.0
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> dict[str, float]:
         """As JSON-able data."""
-        hours = {"cpuHours": round(self.cpu_hours, 2), "gpuHours": round(self.gpu_hours, 2)}
-        return {"trainings": self.trainings, **hours}
+        return {
+            "trainings": self.trainings,
+            "cpuHours": round(self.cpu_hours, 2),
+            "gpuHours": round(self.gpu_hours, 2),
+        }
 
 
 def quotas_of(quotas: Iterable[Resource], project: str) -> Mapping[str, QuotaSpec]:

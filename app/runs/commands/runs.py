@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import here
 from tondo.app.errors import usage
 from tondo.app.terminal.output import (
+    Columns,
     Output,
     OutputOption,
     aligned,
@@ -18,12 +18,15 @@ from tondo.app.terminal.output import (
     cell,
     confirm,
     counted,
-    fields,
     say,
     show_list,
     show_one,
 )
 from tondo.app.terminal.progress import progress
+
+if TYPE_CHECKING:
+    from tondo.app.automation.results import ScheduleBackfillRun
+    from tondo.app.runs.results import ListedRun, RunComparison, RunState
 
 app = typer.Typer(help="Find, compare and cancel training runs.", no_args_is_help=True)
 
@@ -55,8 +58,12 @@ def list_runs(
     with usage():
         chosen = run_search.select(rows, where or ())
         chosen = run_search.sort(chosen, sort) if sort else chosen
-    columns = {
-        **fields("run", "phase", "version", "metric", "value"),
+    columns: Columns[ListedRun] = {
+        "RUN": lambda row: row["run"],
+        "PHASE": lambda row: row["phase"],
+        "VERSION": lambda row: row["version"],
+        "METRIC": lambda row: row["metric"],
+        "VALUE": lambda row: row["value"],
         **({sort.upper(): lambda row: run_search.value_of(row, sort)} if sort else {}),
         "BEGAN": lambda row: brief(row["began"]),
         "SECONDS": lambda row: row["seconds"],
@@ -133,20 +140,22 @@ def backfill(
         ends = f"{brief(times[0])} to {brief(times[-1])}"
         confirm(f"Train {planned['family']} {len(times)} times, for {ends}?")
     rows = here().backfill(schedule, span)["runs"]
-    columns = {
+    columns: Columns[ScheduleBackfillRun] = {
         "UNTIL": lambda row: brief(row["until"]),
-        **fields("version", "run", "why"),
+        "VERSION": lambda row: row["version"],
+        "RUN": lambda row: row["run"],
+        "WHY": lambda row: row["why"],
     }
     show_list(rows, columns, output, none="")
     if any(row["version"] is None for row in rows):
         raise typer.Exit(1)
 
 
-def _ended(row: Mapping[str, Any]) -> str:
+def _ended(row: RunState) -> str:
     return f"{row['run']}: {row['phase'].lower()}: {row['message']}"
 
 
-def _compared(names: list[str], data: Mapping[str, Any], *, has_equal: bool) -> str:
+def _compared(names: list[str], data: RunComparison, *, has_equal: bool) -> str:
     rows = [[row["name"], *map(cell, row["values"])] for row in data["different"]]
     if has_equal:
         rows += [[name, *[cell(value)] * len(names)] for name, value in data["equal"].items()]

@@ -17,7 +17,7 @@ from tondo.app.terminal.output import Output, OutputOption, cell, is_confirmed, 
 from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
-    from tondo.app.client.results import Result
+    from tondo.app.runs.results import FinishedRun, TrainingResult
 
 
 Family = Annotated[str, typer.Argument(help="A model family, e.g. flights.arrival_delay.")]
@@ -101,7 +101,7 @@ def run_training(
     project: Path | None,
     *,
     is_local: bool | None,
-) -> Result:
+) -> FinishedRun:
     """Runs a training and shows its progress. Ctrl-C cancels it."""
     from tondo.app.client.remote import Remote
     from tondo.app.installation.cluster import in_ray_job
@@ -139,10 +139,10 @@ def _cancel_or_leave(run_id: str) -> None:
     note(f"{run_id}: {ended['phase'].lower()}: {ended['message']}")
 
 
-def train_text(done: dict[str, Any]) -> str:
+def train_text(done: TrainingResult | FinishedRun) -> str:
     """A new version with its metric and the decision of its gates, or why there is none."""
     if done.get("nothingToDo"):
-        return str(done["why"])
+        return done["why"]
     verdict = "may be promoted" if done["promotable"] else "is held"
     value = f"{done['metric']} {cell(done['value'])}"
     lines = [f"{done['family']}:{done['version']}  {value}", f"{verdict}: {done['why']}"]

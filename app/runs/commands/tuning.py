@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
 from enum import StrEnum
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -20,6 +19,9 @@ from tondo.app.runs.commands.training import (
     train_text,
 )
 from tondo.app.terminal.output import Output, OutputOption, aligned, cell, counted, show_one
+
+if TYPE_CHECKING:
+    from tondo.training.results import TuningSummary
 
 _SHOWN = 10
 
@@ -68,21 +70,25 @@ def tune(
 
     Trials are compared on the validation rows. Only the best one is tested and registered.
     """
-    about: dict[str, Any] = {
-        "trials": trials,
-        "method": search.value,
-        "asha": asha,
-        "resume": resume,
+    request = {
+        "settings": pairs(settings or (), "--set"),
+        "promote": promote,
+        "why": why,
+        "search": {
+            "trials": trials,
+            "method": search.value,
+            "asha": asha,
+            "resume": resume,
+            "maxTime": max_time,
+            "maxCost": max_cost,
+        },
     }
-    about |= {"maxTime": max_time, "maxCost": max_cost}
-    request = {"settings": pairs(settings or (), "--set"), "promote": promote, "why": why}
-    request["search"] = about
     done = run_training("tune", model, request, project, is_local=local)
     show_one(done, output, lambda: f"{tune_text(done['search'])}\n{train_text(done)}")
     show_next()
 
 
-def tune_text(search: Mapping[str, Any]) -> str:
+def tune_text(search: TuningSummary) -> str:
     """The best trials, and how the others ended."""
     rows = [trial for trial in search["trials"] if trial["state"] == "done"]
     names = list(dict.fromkeys(name for row in rows for name in row["parameters"]))
@@ -99,8 +105,8 @@ def tune_text(search: Mapping[str, Any]) -> str:
     return "\n".join([*aligned([head, *cells]), "", *_endings(search), _verdict(search), ""])
 
 
-def _endings(search: Mapping[str, Any]) -> list[str]:
-    trials: Sequence[Mapping[str, Any]] = search["trials"]
+def _endings(search: TuningSummary) -> list[str]:
+    trials = search["trials"]
     states = [trial["state"] for trial in trials]
     parts = [f"{states.count(state)} {state}" for state in dict.fromkeys(states)]
     failed = {trial["reason"]: trial["trial"] for trial in trials if trial["state"] == "failed"}
@@ -108,7 +114,7 @@ def _endings(search: Mapping[str, Any]) -> list[str]:
     return lines + [f"trial {number} failed: {reason}" for reason, number in failed.items()]
 
 
-def _verdict(search: Mapping[str, Any]) -> str:
+def _verdict(search: TuningSummary) -> str:
     best = f"trial {search['best']} is the best"
     alike = [str(number) for number in search["alike"]]
     return f"{best}; not distinguishable from it: {', '.join(alike)}" if alike else best

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from tondo.app.installation.settings import TrainingSettings
+from tondo.app.runs.results import PredictionCosts, RunCosts
 from tondo.features.system.compute_time import ComputeTime
 from tondo.training.gallery import ModelVersion
 
@@ -20,7 +19,7 @@ def cost_of(time: ComputeTime, prices: TrainingSettings) -> float | None:
     return _short(sum(seconds * price for seconds, price in parts) / _HOUR_S)
 
 
-def run_costs(time: ComputeTime, prices: TrainingSettings) -> dict[str, float | None]:
+def run_costs(time: ComputeTime, prices: TrainingSettings) -> RunCosts:
     """What is recorded with a run."""
     return {
         "cpuSeconds": round(time.cpu, 2),
@@ -29,7 +28,7 @@ def run_costs(time: ComputeTime, prices: TrainingSettings) -> dict[str, float | 
     }
 
 
-def prediction_costs(version: ModelVersion, prices: TrainingSettings) -> dict[str, Any]:
+def prediction_costs(version: ModelVersion, prices: TrainingSettings) -> PredictionCosts:
     """What 1,000 predictions of a version take and cost; empty if it was not measured."""
     if "row_us" not in version.profile:
         return {}

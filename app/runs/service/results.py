@@ -9,6 +9,7 @@ from tondo.app.catalog.model_versions import main_metrics
 from tondo.app.catalog.run_status import SUCCEEDED
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.runs.results import TrainingDetails, TrainingResult
 from tondo.features.definitions.serial import canonical
 from tondo.training.caching.keys import definition_data, frame_digest, seen_by
 from tondo.training.canvas import STEPS, CanvasModel
@@ -17,9 +18,12 @@ from tondo.training.run import RunInputs, RunResult
 from tondo.training.stepping import Stepper
 
 
-def registered(result: RunResult, run_id: str, promoted: bool) -> dict[str, Any]:
-    """What a run gave that registered a version."""
-    model = result.version
+def registered(
+    result: RunResult, run_id: str, promoted: bool, to_materialize: list[str], inputs: str
+) -> TrainingResult:
+    """The result of a run that registered a version; ``inputs`` is its ``inputs_digest``."""
+    model, decision = result.version, result.decision
+    held: TrainingDetails = {"held": decision.why} if isinstance(decision, Hold) else {}
     return {
         "run": run_id,
         "family": model.family,
@@ -35,9 +39,9 @@ def registered(result: RunResult, run_id: str, promoted: bool) -> dict[str, Any]
         },
         "champion": None if result.champion is None else dict(result.champion),
         "notCompared": result.not_compared,
-        "promotable": isinstance(result.decision, Promote),
-        "why": result.decision.why,
-        **({"held": result.decision.why} if isinstance(result.decision, Hold) else {}),
+        "promotable": isinstance(decision, Promote),
+        "why": decision.why,
+        **held,
         "promoted": promoted,
         "leftOut": model.inputs.get("left_out", []),
         "trainingSeconds": result.fitted.seconds,
@@ -47,10 +51,12 @@ def registered(result: RunResult, run_id: str, promoted: bool) -> dict[str, Any]
         "noPlot": result.no_plot,
         "cached": [step.name for step in result.steps if step.cached],
         "remarks": list(result.remarks),
+        "toMaterialize": to_materialize,
+        "inputs": inputs,
     }
 
 
-def unregistered(model: CanvasModel, stepper: Stepper, sample: str) -> dict[str, Any]:
+def unregistered(model: CanvasModel, stepper: Stepper, sample: str) -> TrainingResult:
     """The same for steps that register no version; with metrics if the last was ``evaluate``."""
     why = f"tried on a sample of {sample}" if sample else f"stopped after {stepper.done[-1].name}"
     evaluation = stepper.outputs.get("evaluate")
@@ -106,8 +112,14 @@ def version_from(platform: Platform, digest: str) -> int | None:
     return next((each["version"] for each in details if each.get("inputs") == digest), None)
 
 
-def nothing_new(family: str, version: int, run_id: str) -> dict[str, Any]:
+def nothing_new(family: str, version: int, run_id: str) -> TrainingResult:
     """The result of a run that made no version, because it would be the same again."""
     why = f"nothing new: version {version} has the same data, code and parameters"
-    about = {"run": run_id, "family": family, "version": version, "why": why}
-    return {**about, "nothingToDo": True, "toMaterialize": []}
+    return {
+        "run": run_id,
+        "family": family,
+        "version": version,
+        "why": why,
+        "nothingToDo": True,
+        "toMaterialize": [],
+    }

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 from tondo.app.catalog.feature_text import written
 from tondo.app.catalog.production import in_production
@@ -32,6 +32,7 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs.files import write_error, write_progress, write_result
 from tondo.app.installation.jobs.submitters import current_job
+from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import results, run_folder
 from tondo.app.runs.service.apart_steps import ApartSteps
 from tondo.app.runs.service.cluster_fit import check_fit, nodes_of
@@ -77,7 +78,16 @@ from tondo.training.stepping import Caching
 from tondo.training.trainers.port import LateTrainer, Trainer
 from tondo.training.tuning.trial import add_to_report
 
-_RECORDED = ("version", "metric", "value", "metrics", "parameters", "promoted", "held", "inputs")
+_RECORDED: Final = (
+    "version",
+    "metric",
+    "value",
+    "metrics",
+    "parameters",
+    "promoted",
+    "held",
+    "inputs",
+)
 """The parts of a result that are recorded with the run, to search and compare runs by."""
 
 
@@ -131,12 +141,12 @@ class Run:
         """Where the run keeps its files."""
         return self.platform.home.training / self.request.run_id
 
-    def recorded(self) -> dict[str, Any]:
+    def recorded(self) -> TrainingResult:
         """Runs the training and records its outcome in a Run resource."""
         with metered(self.folder / USAGE_FILE) as usage:
             return self._recorded(usage)
 
-    def _recorded(self, usage: Usage) -> dict[str, Any]:
+    def _recorded(self, usage: Usage) -> TrainingResult:
         self._record(RUNNING, "training", usage)
         try:
             with run_folder.cancellable(self.folder):
@@ -163,7 +173,7 @@ class Run:
         with suppress(TondoError):  # the reason for the end says more than this one
             self._record(phase, message, usage, **detail)
 
-    def _result(self) -> dict[str, Any]:
+    def _result(self) -> TrainingResult:
         if self.request.file is not None:
             return self._imported(self.request.file)
         model, caching = self.model, self._caching()
@@ -176,7 +186,7 @@ class Run:
             check_fit(model, nodes_of(connect(self.cluster)))
         return self._result_of(model)
 
-    def _imported(self, given: Path) -> dict[str, Any]:
+    def _imported(self, given: Path) -> TrainingResult:
         plan = self._rows.plans()[self.model.service]
         with unpacked(given) as (file, logged):
             names, family = logged.columns, self.model
@@ -186,12 +196,12 @@ class Run:
             model = noting_unused(checking_signature(model, names), family, plan)
             return self._result_of(model)
 
-    def _result_of(self, model: CanvasModel) -> dict[str, Any]:
+    def _result_of(self, model: CanvasModel) -> TrainingResult:
         model = replace(model, baselines=()) if self.request.is_trial else model
         model = with_fixed_split(model, self.platform.lake())
         return replace(self, model=model)._measured()
 
-    def _measured(self) -> dict[str, Any]:
+    def _measured(self) -> TrainingResult:
         gallery = controlled_gallery(self.platform, self.commands)
         ports = self._ports(gallery)
         model, inputs = self.model, self._inputs(gallery)
@@ -215,8 +225,7 @@ class Run:
             warning = replacement_warning(result.version, gallery.get(model.family, replaced))
             result = replace(result, remarks=(*result.remarks, *filter(None, [warning])))
         offline = not_online(self.platform, inputs.plans[self.model.service])
-        data = results.registered(result, self.request.run_id, promoted)
-        return data | {"toMaterialize": offline, "inputs": digest}
+        return results.registered(result, self.request.run_id, promoted, offline, digest)
 
     def _data_remarks(self, inputs: RunInputs) -> list[str]:
         """Remarks on the joined features, and on the stored rows behind them."""

@@ -5,15 +5,16 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from tondo.app.errors import BadInput
+from tondo.app.runs.results import ListedRun, RunComparison, RunDetails
 from tondo.app.times import read_moment
 from tondo.features.values.naming import did_you_mean
 from tondo.training.metrics import RISING
 
-Run = Mapping[str, Any]
-_GROUPS, _TIME = ("metrics", "parameters"), "began"
+_GROUPS: Final = ("metrics", "parameters")
+_TIME = "began"
 _CONDITION = re.compile(r"\s*([\w.@-]+)\s*(!=|<=|>=|=|<|>|~)\s*(.*?)\s*", re.DOTALL)
 _OPERATORS: Mapping[str, Callable[[Any, Any], bool]] = {
     "=": operator.eq,
@@ -29,7 +30,7 @@ _COMPARED = (
 )
 
 
-def select(runs: Sequence[Run], conditions: Iterable[str]) -> list[Run]:
+def select(runs: Sequence[ListedRun], conditions: Iterable[str]) -> list[ListedRun]:
     """The runs for which every condition holds, such as ``auc>0.7`` or ``by=robin``.
 
     A run without the value does not match. Raises BadInput for a name that no run has.
@@ -52,7 +53,7 @@ def read_condition(text: str) -> tuple[str, str, str]:
     return name, sign, value
 
 
-def sort(runs: Sequence[Run], name: str) -> list[Run]:
+def sort(runs: Sequence[ListedRun], name: str) -> list[ListedRun]:
     """The runs by a value, best metrics first; those without it come last, in their order."""
     _check_name(runs, name)
     valued = [run for run in runs if value_of(run, name) is not None]
@@ -62,13 +63,13 @@ def sort(runs: Sequence[Run], name: str) -> list[Run]:
     return [*(valued[place] for place in order), *others]
 
 
-def value_of(run: Run, name: str) -> Any:
+def value_of(run: Mapping[str, Any], name: str) -> Any:
     """A value by its name: a field of the run, else a metric, else a parameter."""
     places = (run, *(run.get(group) or {} for group in _GROUPS))
     return next((place[name] for place in places if name in place), None)
 
 
-def compare(runs: Sequence[Run]) -> dict[str, Any]:
+def compare(runs: Sequence[RunDetails]) -> RunComparison:
     """The values that differ between the runs, each with one value per run, and the equal ones."""
     facts = [dict(_flat({name: run.get(name) for name in _COMPARED})) for run in runs]
     all_names = dict.fromkeys(name for each in facts for name in each)
@@ -93,7 +94,7 @@ def _is_same(values: Sequence[Any]) -> bool:
     return all(value == values[0] for value in values)
 
 
-def _check_name(runs: Sequence[Run], name: str) -> None:
+def _check_name(runs: Sequence[ListedRun], name: str) -> None:
     known = {key for run in runs for place in (run, *(run[g] for g in _GROUPS)) for key in place}
     if runs and name not in known:
         raise BadInput(f"no run has {name!r}", did_you_mean(name, known - set(_GROUPS), "names"))

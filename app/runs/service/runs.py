@@ -5,13 +5,15 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import replace
 from itertools import islice
+from pathlib import Path
 from typing import Any
 
 from tondo.app.catalog.documents import document_of, status_data
 from tondo.app.catalog.model_versions import main_metrics
 from tondo.app.catalog.resources import Resource, Status, Stored
+from tondo.app.catalog.results import ResourceDocument
 from tondo.app.catalog.run_status import (
     CANCELLED,
     FAILED,
@@ -30,6 +32,7 @@ from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs import ray_jobs
 from tondo.app.installation.jobs.files import latest_progress, read_error, read_result
 from tondo.app.installation.run_lookup import stored_run
+from tondo.app.runs.results import ListedRun, RunDetails, RunOutputs, RunState, TrainingResult
 from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import job_of
@@ -39,7 +42,6 @@ from tondo.app.times import written
 from tondo.features.durations import SECOND
 from tondo.training.gallery import Gallery, ModelVersion
 
-Data = dict[str, Any]
 _PATIENCE_S, _POLL_S = 60.0, 0.25
 _AT_ONCE = 100
 
@@ -48,7 +50,7 @@ def runs(
     platform: Platform,
     is_shown: Callable[[Resource], bool] = lambda run: True,
     limit: int | None = None,
-) -> list[Data]:
+) -> list[ListedRun]:
     """The runs that are to be shown, the newest first."""
     with platform.catalog() as catalog, platform.gallery() as gallery:
         shown = (run for run in _newest(catalog) if is_shown(run.resource))
@@ -67,30 +69,45 @@ def _newest(catalog: Catalog) -> Iterator[Stored]:
         offset += len(runs)
 
 
-def describe(platform: Platform, run: Stored) -> Data:
+def describe(platform: Platform, run: Stored) -> RunDetails:
     """Everything that is known about a run, and about the version that it made."""
     with platform.gallery() as gallery:
         version = _version_of(gallery, run)
-    row = _row(run, version)
+    row, outputs = _row(run, version), RunOutputs()
     folder = platform.home.training / run.resource.name
     if run.status.phase in OPEN:
-        row["progress"] = latest_progress(folder)
+        outputs["progress"] = latest_progress(folder)
     elif run.status.phase == FAILED and (error := read_error(folder)):
-        row["error"] = {"type": type(error).__name__, "what": error.what, "hint": error.hint}
+        outputs["error"] = {"type": type(error).__name__, "what": error.what, "hint": error.hint}
         row["message"] = error.what  # the status has it without values from rows
     elif run.status.phase in (SUCCEEDED, UNCHANGED):
         with suppress(FileNotFoundError):  # it is from another machine
-            row["result"] = read_result(folder)
+            outputs["result"] = training_result(folder)
         from tondo.training.tuning.trial import found_trials  # which loads NumPy
 
         with suppress(FileNotFoundError):  # only searches have trials
-            row["search"] = found_trials(folder)
+            outputs["search"] = found_trials(folder)
     if version is not None:
-        lineage = asdict(version.lineage)
-        row["data"] = {name: lineage[name] for name in ("training_set", "snapshots")}
-        row |= {name: lineage[name] for name in ("features", "environment", "parents")}
+        lineage = version.lineage
+        outputs |= {
+            "data": {"training_set": lineage.training_set, "snapshots": dict(lineage.snapshots)},
+            "features": dict(lineage.features),
+            "environment": dict(lineage.environment),
+            "parents": lineage.parents,
+        }
     report = folder / "report.json"
-    return row | {"folder": str(folder), "report": str(report) if report.exists() else ""}
+    return {
+        **row,
+        **outputs,
+        "folder": str(folder),
+        "report": str(report) if report.exists() else "",
+    }
+
+
+def training_result(folder: Path) -> TrainingResult:
+    """The result that a run's process wrote. Raises FileNotFoundError unless it succeeded."""
+    result: TrainingResult = read_result(folder)
+    return result
 
 
 def find_run(platform: Platform, text: str) -> Stored:
@@ -110,7 +127,7 @@ def current_state(platform: Platform, run: Stored) -> Stored:
     return without_process(platform, run)
 
 
-def document(platform: Platform, stored: Stored) -> Data:
+def document(platform: Platform, stored: Stored) -> ResourceDocument:
     """A resource as ``tondo get -o json`` shows it."""
     if stored.resource.kind == "Quota":
         return document_of(with_usage(platform, stored))
@@ -124,11 +141,12 @@ def without_process(platform: Platform, run: Stored) -> Stored:
     phase, message = (CANCELLED, f"cancelled by {by}") if by else (FAILED, LOST)
     at = max(run.created_at, last_sign(folder))
     time = saved_usage(folder / USAGE_FILE)
+    costs: Mapping[str, object]
     costs = {} if time is None else run_costs(time, platform.settings.training)
     return replace(run, status=ended(run, phase, message, at, **costs))
 
 
-def cancel(platform: Platform, name: str) -> Data:
+def cancel(platform: Platform, name: str) -> ListedRun | RunState:
     """Cancels a run, in whichever process it is, and waits for its end.
 
     Returns the run as it ended: one that was already registering its version has succeeded.
@@ -169,7 +187,7 @@ def _version_of(gallery: Gallery, run: Stored) -> ModelVersion | None:
         return None
 
 
-def _row(run: Stored, version: ModelVersion | None = None) -> Data:
+def _row(run: Stored, version: ModelVersion | None = None) -> ListedRun:
     spec, detail = run.resource.spec, {**_from_version(version), **run.status.detail}
     is_over, began = run.status.phase not in OPEN, detail.get("began", run.created_at)
     return {
@@ -181,7 +199,9 @@ def _row(run: Stored, version: ModelVersion | None = None) -> Data:
         "why": spec.get("why", ""),
         "began": written(began),
         "seconds": (detail["at"] - began) // SECOND if is_over else None,
-        **{name: detail.get(name) for name in ("cpuSeconds", "gpuSeconds", "cost")},
+        "cpuSeconds": detail.get("cpuSeconds"),
+        "gpuSeconds": detail.get("gpuSeconds"),
+        "cost": detail.get("cost"),
         "version": detail.get("version"),
         "metric": detail.get("metric"),
         "value": detail.get("value"),
@@ -191,7 +211,8 @@ def _row(run: Stored, version: ModelVersion | None = None) -> Data:
     }
 
 
-def _from_version(version: ModelVersion | None) -> Data:
+def _from_version(version: ModelVersion | None) -> dict[str, Any]:
+    """Defaults for the detail of a run's status, from the registry."""
     if version is None:
         return {}
     lineage = version.lineage

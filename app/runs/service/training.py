@@ -5,7 +5,6 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from tondo.app.access.roles import Identity, caller
 from tondo.app.catalog.documents import status_data
@@ -24,7 +23,7 @@ from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
 from tondo.app.installation.jobs import ray_jobs
-from tondo.app.installation.jobs.files import latest_progress, read_error, read_result, write_error
+from tondo.app.installation.jobs.files import latest_progress, read_error, write_error
 from tondo.app.installation.jobs.submitters import (
     AUTOMATIONS,
     current_job,
@@ -33,6 +32,7 @@ from tondo.app.installation.jobs.submitters import (
 )
 from tondo.app.projects.service.loading.paths import model_files
 from tondo.app.projects.service.training_settings import read_settings
+from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service import run_folder
 from tondo.app.runs.service.model_files import latest_sent, model_file, own_model, project_of
 from tondo.app.runs.service.request import (
@@ -44,7 +44,7 @@ from tondo.app.runs.service.request import (
     new_run_id,
 )
 from tondo.app.runs.service.run import Run
-from tondo.app.runs.service.runs import record_run
+from tondo.app.runs.service.runs import record_run, training_result
 from tondo.app.runs.service.trainers import as_given
 from tondo.app.runs.service.training_quota import refuse_over_quota, training_slot
 from tondo.app.runs.service.training_slots import admission_lock
@@ -58,7 +58,7 @@ _JOB = "tondo.app.runs.commands.training_job"
 """What a Ray job runs, so that its log looks like the output of ``tondo train``."""
 
 
-def submit(platform: Platform, request: RunRequest, advance: Advance) -> dict[str, Any]:
+def submit(platform: Platform, request: RunRequest, advance: Advance) -> TrainingResult:
     """Runs the training as a Ray job and waits for it. Raises the job's error if it fails.
 
     Cancels the run if this process is interrupted.
@@ -163,7 +163,7 @@ def begin_once(platform: Platform, request: RunRequest) -> None:
     start(platform, located(platform, request))
 
 
-def follow(platform: Platform, run_id: str, advance: Advance) -> dict[str, Any]:
+def follow(platform: Platform, run_id: str, advance: Advance) -> TrainingResult:
     """Waits for a run that is a Ray job, and returns its result. Raises its error if it fails."""
     cluster = platform.cluster()
     if cluster is None:
@@ -180,10 +180,10 @@ def follow(platform: Platform, run_id: str, advance: Advance) -> dict[str, Any]:
         if run_folder.cancelled_by(folder):
             raise Cancelled(error.what, error.hint) from None
         raise read_error(folder) or error from None
-    return read_result(folder)
+    return training_result(folder)
 
 
-def run_here(platform: Platform, request: RunRequest, advance: Advance) -> dict[str, Any]:
+def run_here(platform: Platform, request: RunRequest, advance: Advance) -> TrainingResult:
     """Runs the training from this process; only jobs and imports use the cluster."""
     try:
         file = model_file(platform, request.family, request.project)

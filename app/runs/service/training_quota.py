@@ -194,5 +194,6 @@ def _with_hours(platform: Platform, run: Stored) -> Stored:
     if "cpuSeconds" in run.status.detail:
         return run
     time = saved_usage(platform.home.training / run.resource.name / USAGE_FILE)
+    costs: Mapping[str, object]
     costs = {} if time is None else run_costs(time, platform.settings.training)
     return replace(run, status=replace(run.status, detail={**run.status.detail, **costs}))
