@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Result
+from tondo.app.client.results import as_result
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.automation import operations
+    from tondo.app.automation.results import ScheduleBackfillResult
 else:
     operations = lazy_module("tondo.app.automation.operations")
 
@@ -17,7 +18,9 @@ else:
 class AutomationMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for schedules."""
 
-    def backfill(self, schedule: str, span: str, *, dry_run: bool = False) -> Result:
+    def backfill(
+        self, schedule: str, span: str, *, dry_run: bool = False
+    ) -> ScheduleBackfillResult:
         """Trains for past times of a schedule, one after the other; ``span`` is FROM/UNTIL."""
         request, title = {"span": span, "dryRun": dry_run}, f"backfill {schedule}"
-        return Result(self._work(operations.backfill, title, schedule=schedule, request=request))
+        return as_result(self._work(operations.backfill, title, schedule=schedule, request=request))

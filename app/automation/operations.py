@@ -7,11 +7,11 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Role
+from tondo.app.automation.results import ScheduleBackfillResult
 from tondo.app.automation.service.backfill import plan_backfill
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
-from tondo.app.operations.permissions import Data
 from tondo.app.times import read_span, written
 from tondo.features.system.progress import Advance
 
@@ -26,7 +26,9 @@ class Backfill(BaseModel):
 
 
 @operation("POST", "/schedules/{schedule}/backfill", Role.OWNER)
-def backfill(platform: Platform, schedule: str, request: Backfill, advance: Advance) -> Data:
+def backfill(
+    platform: Platform, schedule: str, request: Backfill, advance: Advance
+) -> ScheduleBackfillResult:
     """Trains for past times of a schedule, one after the other."""
     with usage():
         planned = plan_backfill(platform, schedule, read_span(request.span))

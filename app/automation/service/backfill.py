@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
 
+from tondo.app.automation.results import ScheduleBackfillRun
 from tondo.app.catalog.cron import times_between
 from tondo.app.catalog.run_status import OPEN
 from tondo.app.catalog.specs import ScheduleSpec
@@ -17,8 +17,6 @@ from tondo.app.times import written
 from tondo.features.system.progress import Advance
 from tondo.training.splits import RollingSplit
 
-Data = dict[str, Any]
-
 
 @dataclass(frozen=True, slots=True)
 class Backfill:
@@ -29,7 +27,7 @@ class Backfill:
     spec: ScheduleSpec
     times: tuple[int, ...]
 
-    def train(self, moment: int, advance: Advance) -> Data:
+    def train(self, moment: int, advance: Advance) -> ScheduleBackfillRun:
         """Trains for one time; a failure is part of the answer, so that the others follow."""
         settings = {name: str(value) for name, value in self.spec.settings.items()}
         request = RunRequest(
@@ -39,15 +37,16 @@ class Backfill:
             why=f"Schedule/{self.schedule}: backfill for {written(moment)}",
             if_new=True,
         )
-        answer: Data = {"until": written(moment), "run": request.run_id, "version": None}
         train = run_here if self.platform.cluster() is None else submit
         try:
             result = train(self.platform, request, advance)
         except Cancelled:
             raise
         except TondoError as error:
-            return answer | {"why": error.what}
-        return answer | {"version": result["version"], "why": result["why"]}
+            version, why = None, error.what
+        else:
+            version, why = result["version"], result["why"]
+        return {"until": written(moment), "run": request.run_id, "version": version, "why": why}
 
 
 def plan_backfill(platform: Platform, schedule: str, span: tuple[int, int]) -> Backfill:
