@@ -17,7 +17,7 @@ from tondo.app.client.arguments import (
     time_text,
 )
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, Result
+from tondo.app.client.results import Listing, as_result
 from tondo.app.errors import BadInput
 from tondo.app.models.service.given_model import model_file
 from tondo.features.system.lazy import lazy_module
@@ -26,6 +26,25 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
     from tondo.app.models import operations
+    from tondo.app.models.results import (
+        AliasAtTime,
+        BatchPredictionResult,
+        ComparedModelMetric,
+        CompressionResult,
+        ExportedModel,
+        ImportedModel,
+        ListedAliasMove,
+        ListedModel,
+        ModelDetails,
+        ModelDifference,
+        ModelLabels,
+        ModelLineage,
+        ModelPromotion,
+        ModelPruningResult,
+        ModelSearchHit,
+        RebuiltModel,
+    )
+    from tondo.app.runs.results import TrainingResult
 else:
     operations = lazy_module("tondo.app.models.operations")
 
@@ -33,13 +52,13 @@ else:
 class ModelMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for model versions."""
 
-    def models(self, family: str | None = None) -> Listing[dict[str, Any]]:
+    def models(self, family: str | None = None) -> Listing[ListedModel]:
         """Every model version, or those of a family."""
         return Listing(self._do(operations.versions, family=family or ""))
 
     def search_models(
         self, *conditions: str, sort: str = "", limit: int = 50, after: str = ""
-    ) -> Listing[dict[str, Any]]:
+    ) -> Listing[ModelSearchHit]:
         """The versions for which all conditions hold, such as ``auc>0.7`` or ``team=eta``.
 
         The newest come first, or the best by the metric ``sort``. ``after`` is the last version of
@@ -48,34 +67,36 @@ class ModelMethods(Calls):
         about = {"condition": [*conditions], "sort": sort, "limit": limit, "after": after}
         return Listing(self._do(operations.search, **about))
 
-    def model(self, reference: str) -> Result:
+    def model(self, reference: str) -> ModelDetails:
         """Everything about ``FAMILY[:VERSION|@ALIAS]``, by default the champion or the newest."""
-        return Result(self._do(operations.show, reference=reference))
+        return as_result(self._do(operations.show, reference=reference))
 
-    def compare_models(self, reference: str, other: str) -> Listing[dict[str, Any]]:
+    def compare_models(self, reference: str, other: str) -> Listing[ComparedModelMetric]:
         """The metrics of two versions side by side."""
         return Listing(self._do(operations.compare, reference=reference, other=other))
 
-    def measure_difference(self, reference: str, other: str) -> Result:
+    def measure_difference(self, reference: str, other: str) -> ModelDifference:
         """The primary metric of both on the test rows of the newer one, and their difference.
 
         ``low`` and ``high`` are the ends of its 95 % interval; ``mayBeChance`` says that the two
         cannot be told apart.
         """
         title = f"compare {reference}"
-        return Result(self._work(operations.difference, title, reference=reference, other=other))
+        return as_result(self._work(operations.difference, title, reference=reference, other=other))
 
-    def lineage(self, reference: str) -> Result:
+    def lineage(self, reference: str) -> ModelLineage:
         """What a version was made from, and which versions were made from it."""
-        return Result(self._do(operations.lineage, reference=reference))
+        return as_result(self._do(operations.lineage, reference=reference))
 
-    def label(self, reference: str, /, **labels: str | None) -> Result:
+    def label(self, reference: str, /, **labels: str | None) -> ModelLabels:
         """Sets labels of a version, or removes those that are None; returns all that it has."""
-        return Result(self._do(operations.label, reference=reference, request={"labels": labels}))
+        return as_result(
+            self._do(operations.label, reference=reference, request={"labels": labels})
+        )
 
     def promote(
         self, reference: str, alias: str = "champion", reason: str = "", *, force: bool = False
-    ) -> Result:
+    ) -> ModelPromotion:
         """Points an alias at ``FAMILY:VERSION``; deployments that follow the alias move too.
 
         A version that its gates held becomes champion only with ``force`` and a reason. One that
@@ -83,11 +104,11 @@ class ModelMethods(Calls):
         """
         version = self.model(reference)
         request = {"version": version["version"], "reason": reason, "force": force}
-        return Result(
+        return as_result(
             self._do(operations.promote, family=version["family"], alias=alias, request=request)
         )
 
-    def aliases(self, family: str, at: str = "") -> Listing[dict[str, Any]]:
+    def aliases(self, family: str, at: str = "") -> Listing[ListedAliasMove | AliasAtTime]:
         """How the aliases of a family moved, or where each pointed ``at`` a time."""
         return Listing(self._do(operations.aliases, family=family, at=at))
 
@@ -112,11 +133,13 @@ class ModelMethods(Calls):
 
     def write_predictions(
         self, reference: str, rows: Any, out: str | Path, *, run: str = "", **options: Any
-    ) -> Result:
+    ) -> BatchPredictionResult:
         """Predicts rows as ``predict_rows`` does, and writes them with the features to a file."""
         about: dict[str, Any] = {"reference": reference, "files": {"rows": rows}}
         about["request"] = {"run": run, **split_written(options)}
-        return Result(self._work(operations.predict_rows, f"predict {reference}", out=out, **about))
+        return as_result(
+            self._work(operations.predict_rows, f"predict {reference}", out=out, **about)
+        )
 
     def write_report(
         self, reference: str, out: str | Path, *, false_alarm: float = 1.0, miss: float = 1.0
@@ -127,17 +150,21 @@ class ModelMethods(Calls):
         Path(out).write_text(page, encoding="utf-8")
         return Path(out)
 
-    def rebuild(self, reference: str) -> Result:
+    def rebuild(self, reference: str) -> RebuiltModel:
         """Trains a version again from its recorded inputs; the result must be the same package."""
-        return Result(self._work(operations.rebuild, f"rebuild {reference}", reference=reference))
+        return as_result(
+            self._work(operations.rebuild, f"rebuild {reference}", reference=reference)
+        )
 
     def compress(
         self, reference: str, *, max_loss: float | None = None, register: bool = False
-    ) -> Result:
+    ) -> CompressionResult:
         """Compares cheaper variants of a version, and picks one."""
         request = {"maxLoss": max_loss, "register": register}
         title = f"compress {reference}"
-        return Result(self._work(operations.compress, title, reference=reference, request=request))
+        return as_result(
+            self._work(operations.compress, title, reference=reference, request=request)
+        )
 
     def import_model(
         self,
@@ -152,7 +179,7 @@ class ModelMethods(Calls):
         positive_class: str | int = "",
         classes: Iterable[str | int] = (),
         model_output: str = "",
-    ) -> Result:
+    ) -> TrainingResult | ImportedModel:
         """Registers a model file from elsewhere, evaluated on the family's own test rows.
 
         It is only compared with the champion if it has not learned from these: ``learned_until`` is
@@ -178,24 +205,24 @@ class ModelMethods(Calls):
         work = operations.import_model
         with model_file(file) as path:
             title, files = f"import {path.name}", {"file": path, "code": project}
-            return Result(self._work(work, title, files=files, family=family, request=request))
+            return as_result(self._work(work, title, files=files, family=family, request=request))
 
-    def export_model(self, reference: str, out: str | Path) -> Result:
+    def export_model(self, reference: str, out: str | Path) -> ExportedModel:
         """Writes a version into one signed file, which another installation can import."""
         from tondo.features.offline.outputs import check_writable
 
         check_writable(Path(out))
-        return Result(self._work(operations.export, "export", out=out, reference=reference))
+        return as_result(self._work(operations.export, "export", out=out, reference=reference))
 
     def prune_models(
         self, *, keep: int = 10, older_than: Length = "90d", dry_run: bool = False
-    ) -> Result:
+    ) -> ModelPruningResult:
         """Deletes the packages of old versions that nothing needs; their records stay.
 
         The newest ``keep`` of each family stay, too. With ``dry_run``, it only shows what would go.
         """
         about = {"keep": keep, "olderThan": length_text(older_than), "dryRun": dry_run}
-        return Result(self._do(operations.prune_models, request=about))
+        return as_result(self._do(operations.prune_models, request=about))
 
 
 def _check_is_path(file: object) -> None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -21,7 +21,6 @@ from tondo.app.terminal.output import (
     cell,
     confirm,
     counted,
-    fields,
     note,
     say,
     show_list,
@@ -32,14 +31,32 @@ from tondo.app.terminal.shared_options import reads_files
 from tondo.app.times import read_moment, written
 from tondo.features.values.number_text import score_text
 
+if TYPE_CHECKING:
+    from tondo.app.models.results import (
+        AliasAtTime,
+        ComparedModelMetric,
+        CompressionResult,
+        ImportedModel,
+        ListedAliasMove,
+        ListedModel,
+        ModelDetails,
+        ModelDifference,
+        ModelMetric,
+        ModelPruningCandidate,
+    )
+    from tondo.app.monitoring.results.quality import ModelHealth, ModelHealthFinding
+    from tondo.app.runs.results import TrainingResult
+
 app = typer.Typer(help="Manage model versions and their aliases.", no_args_is_help=True)
 
 Reference = Annotated[
     str, typer.Argument(metavar="FAMILY[:VERSION|@ALIAS]", help="A version of a family.")
 ]
 
-_COLUMNS: Columns[Any] = {
-    **fields("family", "version", "aliases"),
+_COLUMNS: Columns[ListedModel] = {
+    "FAMILY": lambda row: row["family"],
+    "VERSION": lambda row: row["version"],
+    "ALIASES": lambda row: row["aliases"],
     "METRIC": lambda row: row["primaryMetric"],
     "VALUE": lambda row: row["primary"],
     "FRAMEWORK": lambda row: row["framework"],
@@ -103,20 +120,19 @@ def health(
     with usage(NotFound):
         models = here().model_health(family)
     if family and output is Output.table:
-        rows, columns = models[0]["findings"], _FINDINGS
         say(f"{models[0]['model']}: {models[0]['health']:.0%}")
+        show_list(models[0]["findings"], _FINDINGS, output, none=_NONE)
     else:
-        rows, columns = models, _HEALTH
-    show_list(rows, columns, output, none=_NONE)
+        show_list(models, _HEALTH, output, none=_NONE)
 
 
-_FINDINGS: Columns[Any] = {
+_FINDINGS: Columns[ModelHealthFinding] = {
     "ABOUT": lambda row: row["about"],
     "GOOD": lambda row: "yes" if row["good"] else "NO",
     "": lambda row: row["what"],
     "TO DO": lambda row: "" if row["good"] else row["hint"],
 }
-_HEALTH: Columns[Any] = {
+_HEALTH: Columns[ModelHealth] = {
     "MODEL": lambda row: row["model"],
     "HEALTH": lambda row: f"{row['health']:.0%}",
     "LACKS": lambda row: ", ".join(each["about"] for each in row["findings"] if not each["good"]),
@@ -193,7 +209,7 @@ def compare(
         if version["prunedAt"] is not None:
             note(f"{name} was pruned; its metrics are those on record.")
     rows = here().compare_models(*names)
-    columns = {
+    columns: Columns[ComparedModelMetric] = {
         "METRIC": lambda row: row["metric"],
         names[0]: lambda row: row["first"],
         names[1]: lambda row: row["second"],
@@ -204,20 +220,20 @@ def compare(
     except TondoError as error:
         note(f"They were not measured on the same rows: {error.what}.")
     else:
-        place = next(row for row in rows if row["metric"] == f"test.{measured['metric']}")
-        place |= {name: measured[name] for name in ("low", "high")}
-        columns["95 %"] = _interval
-        if not measured["low"] <= (place["difference"] or 0) <= measured["high"]:
+        primary = next(row for row in rows if row["metric"] == f"test.{measured['metric']}")
+        primary |= {"low": measured["low"], "high": measured["high"]}
+        columns = {**columns, "95 %": _interval}
+        if not measured["low"] <= (primary["difference"] or 0) <= measured["high"]:
             note("The metrics are from different rows; only the interval is from the same ones.")
         note(_difference_text(measured))
     show_list(rows, columns, output, none="Neither version has a metric.")
 
 
-def _interval(row: Mapping[str, Any]) -> str:
+def _interval(row: ComparedModelMetric) -> str:
     return f"{row['low']:+.4f} to {row['high']:+.4f}" if "low" in row else ""
 
 
-def _difference_text(measured: Mapping[str, Any]) -> str:
+def _difference_text(measured: ModelDifference) -> str:
     """Whether two versions can be told apart, in a sentence."""
     values = f"{score_text(measured['first'])} and {score_text(measured['second'])}"
     verdict = "may be chance" if measured["mayBeChance"] else "is more than chance"
@@ -237,10 +253,27 @@ def history(
     with usage():
         moment = "" if at is None else written(read_moment(at))
         rows = here().aliases(family, moment)
-    names = ("alias", "version") if at else ("alias", "to", "previous", "actor", "reason")
-    columns = {"AT": lambda row: brief(row["at"]), **fields(*names)}
-    none = "No alias was set at that time." if at else "No alias has been moved."
-    show_list(rows, columns, output, none=none)
+    if at:
+        aliases = [row for row in rows if "version" in row]
+        show_list(aliases, _ALIASES, output, none="No alias was set at that time.")
+    else:
+        moves = [row for row in rows if "to" in row]
+        show_list(moves, _MOVES, output, none="No alias has been moved.")
+
+
+_ALIASES: Columns[AliasAtTime] = {
+    "AT": lambda row: brief(row["at"]),
+    "ALIAS": lambda row: row["alias"],
+    "VERSION": lambda row: row["version"],
+}
+_MOVES: Columns[ListedAliasMove] = {
+    "AT": lambda row: brief(row["at"]),
+    "ALIAS": lambda row: row["alias"],
+    "TO": lambda row: row["to"],
+    "PREVIOUS": lambda row: row["previous"],
+    "ACTOR": lambda row: row["actor"],
+    "REASON": lambda row: row["reason"],
+}
 
 
 @app.command()
@@ -263,7 +296,7 @@ def prune(
     """
     with progress("find old versions"):
         data = here().prune_models(keep=keep, older_than=older_than, dry_run=True)
-    columns: Columns[Any] = {
+    columns: Columns[ModelPruningCandidate] = {
         "OLD VERSION": lambda row: row["version"],
         "CREATED": lambda row: brief(row["createdAt"]),
         "MB": lambda row: f"{row['bytes'] / 1e6:,.1f}",
@@ -452,13 +485,13 @@ def predict(
     show_one(done, output, lambda: text)
 
 
-def _columns(rows: Sequence[Mapping[str, Any]]) -> Columns[Any]:
+def _columns(rows: Sequence[ListedModel]) -> Columns[ListedModel]:
     """The columns of a list of versions; that of pruned ones only if there are some."""
-    pruned = {"PRUNED": lambda row: brief(row["prunedAt"])}
+    pruned: Columns[ListedModel] = {"PRUNED": lambda row: brief(row["prunedAt"])}
     return {**_COLUMNS, **(pruned if any(row["prunedAt"] for row in rows) else {})}
 
 
-def _import_text(done: dict[str, Any]) -> str:
+def _import_text(done: TrainingResult | ImportedModel) -> str:
     """What a model file became, or an exported version."""
     if "origin" not in done:
         return train_text(done)
@@ -467,7 +500,7 @@ def _import_text(done: dict[str, Any]) -> str:
     return f"{done['version']} is {was}"
 
 
-def _variants_text(done: Mapping[str, Any]) -> str:
+def _variants_text(done: CompressionResult) -> str:
     """A table of the variants, and what was decided."""
     head = ["VARIANT", done["metric"].upper(), "LOSS", "COLUMNS", "ROW µs", "IN BATCHES", "KB"]
     cells = [
@@ -497,13 +530,13 @@ _SHOWN_ELSEWHERE = (
 )
 
 
-def _show_text(data: Mapping[str, Any]) -> str:
+def _show_text(data: ModelDetails) -> str:
     """The version's facts, then its metrics as a table; only YAML and JSON have the long lists."""
     inputs = dict(data["inputs"])
     if "features" in inputs:
-        inputs["features"] = f"{len(inputs['features'])} of service {data['service']}"
+        inputs["features"] = f"{len(data['inputs']['features'])} of service {data['service']}"
     if "left_out" in inputs:
-        inputs["left_out"] = left_out_text(inputs["left_out"])
+        inputs["left_out"] = left_out_text(data["inputs"]["left_out"])
     shown = {k: v for k, v in data.items() if k not in _SHOWN_ELSEWHERE}
     times = {name: brief(data[name]) for name in ("createdAt", "prunedAt") if data[name]}
     shown |= {"inputs": inputs, **times}
@@ -521,7 +554,7 @@ def _answer_text(kind: str, names: Sequence[str] = (), width: int = 0) -> str:
     return f"{kind} ({parts})" if parts else kind
 
 
-def _metric_cells(metrics: Sequence[Mapping[str, Any]]) -> list[list[str]]:
+def _metric_cells(metrics: Sequence[ModelMetric]) -> list[list[str]]:
     names = list(dict.fromkeys(metric["name"] for metric in metrics))
     places = list(dict.fromkeys((metric["split"], metric["segment"]) for metric in metrics))
     values = {(m["split"], m["segment"], m["name"]): m["value"] for m in metrics}

@@ -12,6 +12,24 @@ from pydantic import BaseModel, ConfigDict, Field
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.model_versions import check_family, find_version
 from tondo.app.installation.compose import Platform
+from tondo.app.models.results import (
+    AliasAtTime,
+    BatchPredictionResult,
+    ComparedModelMetric,
+    CompressionResult,
+    ExportedModel,
+    ImportedModel,
+    ListedAliasMove,
+    ListedModel,
+    ModelDetails,
+    ModelDifference,
+    ModelLabels,
+    ModelLineage,
+    ModelPromotion,
+    ModelPruningResult,
+    ModelSearchHit,
+    RebuiltModel,
+)
 from tondo.app.models.service import versions as models
 from tondo.app.models.service.batch_predictions import predict_rows as predict_in_batches
 from tondo.app.models.service.compressing import compress as compress_version
@@ -22,9 +40,10 @@ from tondo.app.models.service.rebuild import rebuild as rebuild_version
 from tondo.app.models.service.versions import lineage as lineage_of
 from tondo.app.models.service.versions import search as search_versions
 from tondo.app.operations.declaring import NewFile, Page, Scope, operation, sent_file
-from tondo.app.operations.permissions import Data, refuse_without, seen, visible
+from tondo.app.operations.permissions import refuse_without, seen, visible
 from tondo.app.operations.requests import Type, Written
 from tondo.app.operations.subjects import families_in
+from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.sent_code import project_in, refuse_code
 from tondo.app.times import read_as_of, read_duration, read_moment
@@ -119,14 +138,14 @@ def search(
     sort: str = "",
     after: Annotated[str, Field(description="The last version of the page before.")] = "",
     limit: Annotated[int, Field(ge=1, le=10_000)] = 50,
-) -> list[Data]:
+) -> list[ModelSearchHit]:
     """The model versions for which all conditions hold, the newest or the best first."""
     conditions = condition or ()
     if after:
         seen(who, platform, {"reference": after})
     if who.may(Role.VIEWER, EVERYWHERE):
         return search_versions(platform, conditions, sort, limit, after)
-    families, rows = families_in(platform), list[Data]()
+    families, rows = families_in(platform), list[ModelSearchHit]()
     while len(rows) < limit:
         page = search_versions(platform, conditions, sort, _AT_ONCE, after)
         rows += [row for row in page if who.may(Role.VIEWER, families.get(row["family"], ""))]
@@ -137,7 +156,7 @@ def search(
 
 
 @operation("GET", "/versions", Role.VIEWER, Scope.CHOSEN)
-def versions(platform: Platform, who: Identity, family: str = "") -> list[Data]:
+def versions(platform: Platform, who: Identity, family: str = "") -> list[ListedModel]:
     """Every model version, or those of a family, by family and number."""
     if family:
         seen(who, platform, {"family": family})
@@ -148,7 +167,7 @@ def versions(platform: Platform, who: Identity, family: str = "") -> list[Data]:
 
 
 @operation("GET", "/models/{reference}", Role.VIEWER)
-def show(platform: Platform, reference: str) -> Data:
+def show(platform: Platform, reference: str) -> ModelDetails:
     """Everything about one version, named ``FAMILY[:VERSION|@ALIAS]``."""
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
@@ -156,14 +175,14 @@ def show(platform: Platform, reference: str) -> Data:
 
 
 @operation("GET", "/models/{reference}/lineage", Role.VIEWER)
-def lineage(platform: Platform, reference: str) -> Data:
+def lineage(platform: Platform, reference: str) -> ModelLineage:
     """What a version was made from, and which versions were made from it."""
     with platform.gallery() as gallery:
         return lineage_of(gallery, find_version(gallery, reference))
 
 
 @operation("GET", "/models/{reference}/comparison/{other}", Role.VIEWER)
-def compare(platform: Platform, reference: str, other: str) -> list[Data]:
+def compare(platform: Platform, reference: str, other: str) -> list[ComparedModelMetric]:
     """The metrics of two versions side by side."""
     with platform.gallery() as gallery:
         first, second = (find_version(gallery, each) for each in (reference, other))
@@ -171,14 +190,14 @@ def compare(platform: Platform, reference: str, other: str) -> list[Data]:
 
 
 @operation("POST", "/models/{reference}/differences/{other}", Role.DEVELOPER, changes=False)
-def difference(platform: Platform, reference: str, other: str, advance: Advance) -> Data:
+def difference(platform: Platform, reference: str, other: str, advance: Advance) -> ModelDifference:
     """The primary metric of two versions on the same rows, and whether they can be told apart."""
     versions = _version(platform, reference), _version(platform, other)
     return measure_difference(platform, *versions, advance)
 
 
 @operation("PATCH", "/models/{reference}/labels", Role.DEVELOPER)
-def label(platform: Platform, reference: str, request: Labels) -> Data:
+def label(platform: Platform, reference: str, request: Labels) -> ModelLabels:
     """Sets and removes labels of a version; returns all that it has now."""
     return models.label(platform, reference, request.labels, _WHO)
 
@@ -188,7 +207,7 @@ def aliases(
     platform: Platform,
     family: str,
     at: Annotated[str, Field(description="Only where each alias pointed at this time.")] = "",
-) -> list[Data]:
+) -> list[ListedAliasMove] | list[AliasAtTime]:
     """How the aliases of a family moved between versions."""
     with platform.gallery() as gallery:
         check_family(gallery, family)
@@ -197,18 +216,20 @@ def aliases(
 
 
 @operation("PUT", "/families/{family}/aliases/{alias}", Role.OWNER)
-def promote(platform: Platform, family: str, alias: str, request: Move) -> Data:
+def promote(platform: Platform, family: str, alias: str, request: Move) -> ModelPromotion:
     """Points an alias at a version; deployments that follow the alias move too."""
     reference, why = f"{family}:{request.version}", request.reason
     return models.move_alias(platform, reference, alias, why, _WHO, force=request.force)
 
 
 @operation("POST", "/models/prune", Role.OPERATOR, noted="Platform")
-def prune_models(platform: Platform, request: Pruning) -> Data:
+def prune_models(platform: Platform, request: Pruning) -> ModelPruningResult:
     """Deletes the packages of old versions that nothing needs; their records stay."""
     planned = plan_pruning(platform, request.keep, read_duration(request.older_than))
-    freed = {} if request.dry_run else {"freed": prune(platform, planned, _WHO)}
-    return planned.data() | freed
+    result = planned.data()
+    if not request.dry_run:
+        result["freed"] = prune(platform, planned, _WHO)
+    return result
 
 
 @operation("GET", "/models/{reference}/report", Role.VIEWER)
@@ -232,7 +253,7 @@ def predict_rows(
     request: Prediction,
     advance: Advance,
     out: NewFile,
-) -> Data:
+) -> BatchPredictionResult:
     """Predicts rows with the features as of their times; the result is a file."""
     version = _version(platform, reference)
     return predict_in_batches(
@@ -250,20 +271,22 @@ def predict_rows(
 
 
 @operation("POST", "/models/{reference}/rebuild", Role.DEVELOPER)
-def rebuild(platform: Platform, reference: str, advance: Advance) -> Data:
+def rebuild(platform: Platform, reference: str, advance: Advance) -> RebuiltModel:
     """Trains a version again from its recorded inputs; the result must be the same package."""
     return rebuild_version(platform, _version(platform, reference), advance)
 
 
 @operation("POST", "/models/{reference}/compression", Role.DEVELOPER)
-def compress(platform: Platform, reference: str, request: Compression, advance: Advance) -> Data:
+def compress(
+    platform: Platform, reference: str, request: Compression, advance: Advance
+) -> CompressionResult:
     """Compares cheaper variants of a version, and picks one."""
     version = _version(platform, reference)
     return compress_version(platform, version, request.max_loss, request.register_it, advance)
 
 
 @operation("POST", "/models/{reference}/export", Role.VIEWER, changes=False)
-def export(platform: Platform, reference: str, advance: Advance, out: NewFile) -> Data:
+def export(platform: Platform, reference: str, advance: Advance, out: NewFile) -> ExportedModel:
     """Writes a version into one signed file, which another installation can import."""
     advance("export", 0, 0)
     return export_version(platform, reference, Path(out))
@@ -272,7 +295,7 @@ def export(platform: Platform, reference: str, advance: Advance, out: NewFile) -
 @operation("POST", "/families/{family}/imports", Role.DEVELOPER)
 def import_model(
     platform: Platform, who: Identity, family: str, request: Import, advance: Advance
-) -> Data:
+) -> TrainingResult | ImportedModel:
     """Registers a model that was trained elsewhere, after evaluating it on the family's rows."""
     home, place = families_in(platform).get(family, EVERYWHERE), Path(request.code).parent
     if request.promote:

@@ -100,35 +100,38 @@ ModelClass = TypedDict(
 )
 
 
-class ModelCode(ModelClass):
+class ModelCode(ModelClass, TypedDict):
     """The Python class that a version runs; ``why`` says why it could not be converted."""
 
     registeredBy: str
 
 
-class ModelDetails(ModelRecord):
+class ModelExtras(TypedDict, total=False):
+    """What a version's package, evaluation and tables add to its record."""
+
+    trainingRemarks: list[str]
+    changedTables: list[str]
+    answer: ModelAnswer
+    parts: list[str]
+    code: ModelCode
+
+
+class ModelDetails(ModelRecord, ModelExtras):
     """A version in full; integer times are UTC µs, and ``answer`` needs a readable package."""
 
     costs: PredictionCosts
-    trainingRemarks: NotRequired[list[str]]
-    changedTables: NotRequired[list[str]]
-    answer: NotRequired[ModelAnswer]
-    parts: NotRequired[list[str]]
-    code: NotRequired[ModelCode]
 
 
 class ComparedModelMetric(TypedDict):
-    """A recorded metric of two versions; ``difference`` is the second minus the first."""
+    """A recorded metric of two versions; ``difference`` is the second minus the first.
+
+    Only ``tondo models compare`` adds ``low`` and ``high``, the primary metric's 95% interval.
+    """
 
     metric: str
     first: float | None
     second: float | None
     difference: float | None
-
-
-class ModelComparisonRow(ComparedModelMetric):
-    """A row of ``tondo models compare``; the primary metric has a 95% confidence interval."""
-
     low: NotRequired[float]
     high: NotRequired[float]
 

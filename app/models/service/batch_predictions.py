@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -20,6 +19,7 @@ from tondo.app.errors import BadInput, Conflict
 from tondo.app.installation.audit_log.record import failure_on_record, on_record
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import TABLE_PROJECT, batch_table, predictions_table
+from tondo.app.models.results import BatchPredictionResult
 from tondo.app.quotas.service.storage import StorageQuota
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.bad_value_remarks import bad_value_remarks
@@ -43,7 +43,6 @@ from tondo.training.gallery import ModelVersion, check_whole
 from tondo.training.package import load_package
 from tondo.training.package.answer import PREDICTION
 
-Data = dict[str, Any]
 _RUN = re.compile(r"[\w.-]+")
 _FILES = (*SUFFIXES, ".ndjson", ".jsonl", ".json", ".gz")
 
@@ -59,7 +58,7 @@ def predict_rows(
     format: Format | None = None,
     part: str = "",
     project: str = "",
-) -> Data:
+) -> BatchPredictionResult:
     """Joins the features of every row as of its time, scores it, and writes ``out``.
 
     ``spine`` and ``out`` are files or tables of the lake; ``format`` says how the file is written.
@@ -109,7 +108,7 @@ def _write_predictions(
     part: str,
     out: str,
     project: str,
-) -> Data:
+) -> BatchPredictionResult:
     if not _RUN.fullmatch(run):
         raise BadInput(f"{run!r} is not a valid run id", "Use letters, digits, dots and dashes.")
     check_whole(version)

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass
 from pathlib import Path, PurePosixPath
-from typing import Any
+from typing import Any, TypedDict
 
 import orjson
 
@@ -17,7 +17,6 @@ from tondo.app.access.signing import Signature, sign
 from tondo.app.errors import BadInput, DamagedData, TondoError
 from tondo.training.package.digest import files_of
 
-Data = dict[str, Any]
 FORMAT = 1
 MOST_BYTES = 20_000_000_000
 """The most that a file may contain; so much disk space is needed to read it."""
@@ -33,17 +32,29 @@ _COMPRESSED = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
 _DAMAGE = (zipfile.BadZipFile, zlib.error, EOFError, KeyError, RuntimeError, ValueError)
 
 
+class BundleRecord(TypedDict):
+    """A version in the registry's format, and why its gates held it, if they did."""
+
+    version: dict[str, Any]
+    held: str
+
+
+class _SignedRecord(BundleRecord):
+    format: int
+    files: dict[str, int]
+
+
 @dataclass(frozen=True, slots=True)
 class Bundle:
     """A file whose signature fits; ``record`` is what was signed."""
 
-    record: Data
+    record: _SignedRecord
     signer: str
     _archive: zipfile.ZipFile
 
     def extract(self, folder: Path) -> None:
         """Writes the files that the record lists, and no others, below an empty folder."""
-        sizes: Mapping[str, int] = self.record["files"]
+        sizes = self.record["files"]
         if sum(sizes.values()) > MOST_BYTES:
             raise BadInput(f"it contains more than {MOST_BYTES / 1e9:.0f} GB")
         for name, size in sizes.items():
@@ -69,7 +80,7 @@ def is_bundle(file: Path) -> bool:
             return start.read(len(_START)) == _START
 
 
-def write_bundle(file: Path, record: Data, artifacts: Mapping[str, Path], key: Path) -> str:
+def write_bundle(file: Path, record: BundleRecord, artifacts: Mapping[str, Path], key: Path) -> str:
     """Writes a record and artifacts, each under a name, and signs them with the key at ``key``.
 
     The record must contain the digests of the artifacts. Returns the public key.
@@ -121,7 +132,7 @@ def _opened(archive: zipfile.ZipFile) -> Bundle:
         is_signed = False
     if not is_signed:
         raise DamagedData("it was altered after it was signed", _AGAIN)
-    record = orjson.loads(content)
+    record: _SignedRecord = orjson.loads(content)
     if record["format"] != FORMAT:
         raise BadInput(f"its format is {record['format']}, not {FORMAT}", "Upgrade Tondo.")
     return Bundle(record, signature.key, archive)

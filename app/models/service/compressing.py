@@ -5,14 +5,15 @@ from __future__ import annotations
 import shutil
 from dataclasses import replace
 from functools import partial
-from typing import Any
 
 import pyarrow as pa
 
 from tondo.app.control.client import control
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.models.results import CompressionResult, CompressionVariant
 from tondo.app.models.service.rebuild import RecordedRun, recorded_run, training_again
+from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.run import Run
 from tondo.app.runs.service.run_folder import at_work
@@ -39,7 +40,7 @@ def compress(
     max_loss: float | None,
     register: bool,
     advance: Advance,
-) -> dict[str, Any]:
+) -> CompressionResult:
     """Measures variants of a version on its own test rows, and picks the cheapest good one.
 
     ``max_loss`` is how much worse its primary metric may be than the version's, by default half a
@@ -94,7 +95,7 @@ def _served(platform: Platform, plan: ServicePlan) -> pa.Table | None:
 
 def _registered(
     platform: Platform, version: ModelVersion, run: RecordedRun, best: Variant, advance: Advance
-) -> dict[str, Any]:
+) -> TrainingResult:
     """Registers a variant in a run of its own, with the rows and the gates of the original."""
     lineage, id = version.lineage, new_run_id(version.family)
     folder = platform.home.training / id
@@ -126,7 +127,7 @@ def _registered(
         ).recorded()
 
 
-def _row(variant: Variant) -> dict[str, Any]:
+def _row(variant: Variant) -> CompressionVariant:
     profile = variant.profile
     return {
         "variant": variant.name,

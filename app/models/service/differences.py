@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
+from tondo.app.models.results import ModelDifference
 from tondo.app.models.service.rebuild import recorded_run
 from tondo.app.runs.service.trainers import near_trainer
 from tondo.features.definitions.fingerprint import covers
@@ -27,7 +27,7 @@ from tondo.training.trainers.port import LateTrainer
 
 def measure_difference(
     platform: Platform, first: ModelVersion, second: ModelVersion, advance: Advance
-) -> dict[str, Any]:
+) -> ModelDifference:
     """The primary metric of both on the test rows of the newer one, and the difference.
 
     Rows that the older one has learned from are left out. ``low`` and ``high`` are the ends of the
@@ -58,13 +58,15 @@ def measure_difference(
             raise BadInput(what, "Train a version that is tested on newer rows.")
         rows = [_scored(packages[version.name], test).take(unseen) for version in (first, second)]
     metric = newer.primary_metric
-    values = [MEASURES[answer.kind][metric](each, answer) for each in rows]
+    first_value, second_value = [MEASURES[answer.kind][metric](each, answer) for each in rows]
     change, margin = difference(rows[0], rows[1], answer, metric)
+    assert first_value is not None  # difference() raises if either is undefined
+    assert second_value is not None
     return {
         "metric": metric,
         "rows": len(unseen),
-        "first": values[0],
-        "second": values[1],
+        "first": first_value,
+        "second": second_value,
         "difference": change,
         "low": change - margin,
         "high": change + margin,

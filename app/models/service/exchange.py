@@ -6,7 +6,6 @@ import tempfile
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from tondo.app.access.signing import own_key, read_key
 from tondo.app.catalog.model_versions import find_version
@@ -15,18 +14,25 @@ from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
-from tondo.app.models.service.bundle import Bundle, is_bundle, open_bundle, write_bundle
+from tondo.app.models.results import ExportedModel, ImportedModel
+from tondo.app.models.service.bundle import (
+    Bundle,
+    BundleRecord,
+    is_bundle,
+    open_bundle,
+    write_bundle,
+)
+from tondo.app.runs.results import TrainingResult
 from tondo.app.runs.service.request import RunRequest
 from tondo.features.system.progress import Advance
 from tondo.training.gallery import ModelVersion, check_whole, from_data, to_data
 from tondo.training.package import load_package, validate_in_child
 from tondo.training.package.child import with_retries
 from tondo.training.package.digest import tree_digest
+from tondo.training.results import ModelOrigin
 
-Data = dict[str, Any]
 
-
-def export_version(platform: Platform, reference: str, out: Path) -> Data:
+def export_version(platform: Platform, reference: str, out: Path) -> ExportedModel:
     """Writes a version with its package and evaluation into one signed file.
 
     An existing file is replaced. Raises Conflict for a version whose package was pruned, or whose
@@ -42,7 +48,7 @@ def export_version(platform: Platform, reference: str, out: Path) -> Data:
     paths = {name: platform.artifacts().path(digest) for name, digest in _artifacts(version)}
     with tempfile.TemporaryDirectory(prefix=f".{out.name}.", dir=out.absolute().parent) as folder:
         file = Path(folder, "version")
-        record = {"version": to_data(version), "held": held}
+        record: BundleRecord = {"version": to_data(version), "held": held}
         key = write_bundle(file, record, paths, platform.home.signing_key)
         file.replace(out)
     return {"version": version.name, "file": str(out), "bytes": out.stat().st_size, "key": key}
@@ -50,7 +56,7 @@ def export_version(platform: Platform, reference: str, out: Path) -> Data:
 
 def import_file(
     platform: Platform, request: RunRequest, trust: Iterable[str], advance: Advance
-) -> Data:
+) -> TrainingResult | ImportedModel:
     """Registers a model file, or a version that another installation exported.
 
     ``trust`` has keys of installations whose versions are accepted, besides those in the settings.
@@ -75,7 +81,9 @@ def import_file(
     return import_version(platform, request.family, request.file, trusted)
 
 
-def import_version(platform: Platform, family: str, file: Path, trusted: Iterable[str]) -> Data:
+def import_version(
+    platform: Platform, family: str, file: Path, trusted: Iterable[str]
+) -> ImportedModel:
     """Registers an exported version under the next number of its family, with the same package.
 
     Importing it again has no effect, except that a pruned package is stored again. Raises BadInput
@@ -108,7 +116,7 @@ def import_version(platform: Platform, family: str, file: Path, trusted: Iterabl
         version = gallery.create(_draft(theirs, bundle))
         if version.pruned_at is not None:
             gallery.restore(family, version.version, actor=whoami())
-    origin = dict(version.lineage.origin)
+    origin = version.lineage.origin.copy()
     return {"version": version.name, "digest": version.digest, "origin": origin}
 
 
@@ -132,13 +140,14 @@ def _check_artifacts(version: ModelVersion, folder: Path) -> None:
 def _draft(theirs: ModelVersion, bundle: Bundle) -> ModelVersion:
     """The version without what holds only in its own installation: numbers, labels and times."""
     line = theirs.lineage
-    origin = {
+    origin: ModelOrigin = {
         "version": theirs.name,
         "key": bundle.signer,
         "parents": [f"{theirs.family}:{number}" for number in line.parents],
         "held": bundle.record["held"],
         "imported_by": whoami(),
-        **({"origin": line.origin} if line.origin else {}),
     }
+    if line.origin:
+        origin["origin"] = line.origin
     lineage = replace(line, parents=(), origin=origin)
     return replace(theirs, version=0, created_at=0, labels={}, pruned_at=None, lineage=lineage)

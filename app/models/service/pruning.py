@@ -17,12 +17,12 @@ from tondo.app.control.client import control, controlled_gallery
 from tondo.app.data.service.served_log import may_have_answered
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.models.results import ModelPruningCandidate, ModelPruningResult
 from tondo.app.runs.service.runs import current_state
 from tondo.app.times import written
 from tondo.features.durations import DAY
 from tondo.training.gallery import Gallery, ModelVersion, having, reasons_to_keep
 
-Data = dict[str, Any]
 _AT_ONCE = 1_000
 
 
@@ -34,7 +34,7 @@ class Old:
     bytes: int
     kept_for: str = ""
 
-    def data(self) -> Data:
+    def data(self) -> ModelPruningCandidate:
         """As ``tondo models prune -o json`` shows it."""
         return {
             "version": self.version.name,
@@ -62,10 +62,13 @@ class Pruning:
         """The packages to delete, with their sizes."""
         return {**self.left, **{each.version.digest: each.bytes for each in self.going}}
 
-    def data(self) -> Data:
+    def data(self) -> ModelPruningResult:
         """The old versions, and the bytes that are freed."""
-        about = {"packages": len(self.sizes), "bytes": sum(self.sizes.values())}
-        return {"versions": [each.data() for each in self.old], **about}
+        return {
+            "versions": [each.data() for each in self.old],
+            "packages": len(self.sizes),
+            "bytes": sum(self.sizes.values()),
+        }
 
 
 def plan_pruning(platform: Platform, keep: int, older_than: int) -> Pruning:

@@ -11,12 +11,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
 
 from tondo.app.control.client import control, controlled_gallery
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.models.results import RebuiltModel
 from tondo.app.projects.service.loading.paths import load_library, load_model
 from tondo.app.runs.service.compute_usage import metered, unrecorded_file
 from tondo.app.runs.service.model_files import model_file, sent_for
@@ -198,7 +198,7 @@ def _plan(platform: Platform, version: ModelVersion, file: Path) -> ServicePlan:
     return plan
 
 
-def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> dict[str, Any]:
+def rebuild(platform: Platform, version: ModelVersion, advance: Advance) -> RebuiltModel:
     """Trains the version again and compares the digests; stores the package if it was lost.
 
     Raises DamagedData if the result differs, and whatever ``recorded_run`` does.

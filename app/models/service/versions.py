@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import orjson
 
@@ -19,6 +18,23 @@ from tondo.app.control.warnings.replacement import replacement_warning
 from tondo.app.errors import BadInput, Conflict, DamagedData, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.current_user import whoami
+from tondo.app.models.results import (
+    AliasAtTime,
+    ComparedModelMetric,
+    ListedAliasMove,
+    ListedModel,
+    ModelClass,
+    ModelCode,
+    ModelDetails,
+    ModelExtras,
+    ModelLabels,
+    ModelLineage,
+    ModelPromotion,
+    ModelProvenance,
+    ModelRecord,
+    ModelSearchHit,
+    ModelSources,
+)
 from tondo.app.runs.service.costs import prediction_costs
 from tondo.app.runs.service.run_search import read_condition
 from tondo.app.times import read_moment, written
@@ -30,39 +46,79 @@ if TYPE_CHECKING:
     from tondo.training.evaluation_page import Costs
     from tondo.training.package import Package
 
-Data = dict[str, Any]
 _TIMES = frozenset({"created", "expires"})
 _NEWEST_FIRST = _TIMES | {"version"}
 
 
-def versions(platform: Platform, family: str | None = None) -> list[Data]:
+def versions(platform: Platform, family: str | None = None) -> list[ListedModel]:
     """Every version, or those of a family, by family and number."""
     with platform.gallery() as gallery:
         families = gallery.families() if family is None else (family,)
         return [row for each in families for row in rows(gallery, gallery.list(each))]
 
 
-def on_record(gallery: Gallery, version: ModelVersion) -> Data:
+def on_record(gallery: Gallery, version: ModelVersion) -> ModelRecord:
     """Everything that the registry knows about a version."""
-    return {**registry.to_data(version), **next(rows(gallery, [version]))}
+    return {
+        "family": version.family,
+        "digest": version.digest,
+        "service": version.service,
+        "metrics": [
+            {"name": m.name, "value": m.value, "split": m.split, "segment": m.segment}
+            for m in version.metrics
+        ],
+        "primary_metric": version.primary_metric,
+        "lineage": _provenance(version.lineage),
+        "framework": version.framework,
+        "runtime": version.runtime,
+        "inputs": version.inputs,
+        "profile": dict(version.profile),
+        "owner": version.owner,
+        "description": version.description,
+        "expires_at": version.expires_at,
+        "version": version.version,
+        "created_at": version.created_at,
+        "evaluation": version.evaluation,
+        "labels": dict(version.labels),
+        "pruned_at": version.pruned_at,
+        **next(rows(gallery, [version])),
+    }
 
 
-def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> Data:
+def _provenance(lineage: registry.Lineage) -> ModelProvenance:
+    return {
+        "run_id": lineage.run_id,
+        "code_digest": lineage.code_digest,
+        "commit": lineage.commit,
+        "dirty": lineage.dirty,
+        "parameters": dict(lineage.parameters),
+        "training_set": lineage.training_set,
+        "snapshots": dict(lineage.snapshots),
+        "features": dict(lineage.features),
+        "parents": list(lineage.parents),
+        "environment": dict(lineage.environment),
+        "origin": lineage.origin,
+    }
+
+
+def describe(platform: Platform, gallery: Gallery, version: ModelVersion) -> ModelDetails:
     """Everything about a version, with what it answers if its package is there and whole."""
     from tondo.training.package import load_package
 
-    data = on_record(gallery, version)
-    data["costs"] = prediction_costs(version, platform.settings.training)
-    data |= (
-        {"trainingRemarks": remarks} if (remarks := _training_remarks(platform, version)) else {}
-    )
-    data |= {"changedTables": tables} if (tables := _changed_tables(platform, version)) else {}
+    costs = prediction_costs(version, platform.settings.training)
+    extras: ModelExtras = {}
+    if remarks := _training_remarks(platform, version):
+        extras["trainingRemarks"] = remarks
+    if tables := _changed_tables(platform, version):
+        extras["changedTables"] = tables
     with suppress(NotFound, DamagedData):
         package = load_package(platform.artifacts().path(version.digest), version.digest)
-        data["answer"] = package.manifest.answer.data()
-        data |= {"parts": list(package.parts)} if package.parts else {}
-        data |= {"code": _code_of(platform, version, package)} if package.has_own_code else {}
-    return data
+        extras["answer"] = package.manifest.answer.data()
+        if package.parts:
+            extras["parts"] = list(package.parts)
+        if package.has_own_code:
+            extras["code"] = _code_of(platform, version, package)
+    return {**on_record(gallery, version), "costs": costs, **extras}
 
 
 def _training_remarks(platform: Platform, version: ModelVersion) -> list[str]:
@@ -95,7 +151,7 @@ def _changed_tables(platform: Platform, version: ModelVersion) -> list[str]:
     ]
 
 
-def _code_of(platform: Platform, version: ModelVersion, package: Package) -> Data:
+def _code_of(platform: Platform, version: ModelVersion, package: Package) -> ModelCode:
     """What runs for a version with code of its own, who registered it, and why it is no data."""
     from tondo.training.package.own_code.archive import read_about
     from tondo.training.package.runtimes import FILES
@@ -104,8 +160,11 @@ def _code_of(platform: Platform, version: ModelVersion, package: Package) -> Dat
     with platform.catalog() as catalog:
         run = catalog.find("Run", line.run_id)
     by = run.status.detail.get("by") if run else line.origin.get("imported_by")
-    named = {name: about[name] for name in ("class", "requirements", "why") if about.get(name)}
-    return {**named, "registeredBy": by or "unknown"}
+    code: ModelClass = {}
+    for name in ("class", "requirements", "why"):
+        if about.get(name):
+            code[name] = about[name]
+    return {**code, "registeredBy": by or "unknown"}
 
 
 def page_of(platform: Platform, version: ModelVersion, out: Path, costs: Costs) -> Path:
@@ -120,10 +179,10 @@ def page_of(platform: Platform, version: ModelVersion, out: Path, costs: Costs) 
     return write_page(out, platform.artifacts().path(version.evaluation), version, costs)
 
 
-def compare(left: ModelVersion, right: ModelVersion) -> list[Data]:
+def compare(left: ModelVersion, right: ModelVersion) -> list[ComparedModelMetric]:
     """The metrics of two versions side by side."""
     keys = [(m.name, m.split, m.segment) for version in (left, right) for m in version.metrics]
-    rows = []
+    rows: list[ComparedModelMetric] = []
     for name, split, segment in dict.fromkeys(keys):
         a, b = left.metric(name, split, segment), right.metric(name, split, segment)
         label = ".".join(part for part in (split, segment, name) if part)
@@ -134,7 +193,7 @@ def compare(left: ModelVersion, right: ModelVersion) -> list[Data]:
 
 def move_alias(
     platform: Platform, reference: str, alias: str, reason: str, who: str, *, force: bool = False
-) -> Data:
+) -> ModelPromotion:
     """Points an alias at a version; ``nothingToDo`` if it does so already.
 
     Raises Conflict for a champion that its gates held, or whose training has not ended, unless it
@@ -156,7 +215,7 @@ def move_alias(
                     hint = "Wait for its end, or add --force and --reason."
                     raise Conflict(f"{what}, and its gates decide at the end", hint)
                 why = held(catalog, gallery, version)
-    move = {"family": version.family, "alias": alias, "to": version.version}
+    move: ModelPromotion = {"family": version.family, "alias": alias, "to": version.version}
     if current == version.version:
         return {**move, "nothingToDo": True}
     if why:
@@ -164,36 +223,55 @@ def move_alias(
             f"{version.name} was held by its gates: {why}",
             "To promote it anyway, add --force and --reason.",
         )
-    about = {"expect": current, "actor": whoami(), "reason": reason}
+    arguments = {**move, "expect": current, "actor": whoami(), "reason": reason}
     with control(platform, who) as commands:
-        alias_move: Data = commands.ask("move_alias", {**move, **about})
+        alias_move: ModelPromotion = commands.ask("move_alias", arguments)
     return {**alias_move, "remarks": [remark]} if remark else alias_move
 
 
-def label(platform: Platform, reference: str, labels: Mapping[str, str | None], who: str) -> Data:
+def label(
+    platform: Platform, reference: str, labels: Mapping[str, str | None], who: str
+) -> ModelLabels:
     """Sets labels of a version, or removes those that are None; returns all that it has now."""
     with platform.gallery() as gallery:
         version = find_version(gallery, reference)
     with control(platform, who) as commands:
-        about = {"family": version.family, "version": version.version, "labels": dict(labels)}
-        data: Data = commands.ask("label_version", {**about, "actor": whoami()})
+        arguments = {
+            "family": version.family,
+            "version": version.version,
+            "labels": dict(labels),
+            "actor": whoami(),
+        }
+        data = commands.ask("label_version", arguments)
     return {"version": version.name, "labels": data["labels"]}
 
 
-def moves(history: Sequence[AliasMove]) -> list[Data]:
+def moves(history: Sequence[AliasMove]) -> list[ListedAliasMove]:
     """Every move of a family's aliases."""
-    names = ("alias", "to", "previous", "actor", "reason")
-    return [{"at": written(m.at), **{name: getattr(m, name) for name in names}} for m in history]
+    return [
+        {
+            "at": written(move.at),
+            "alias": move.alias,
+            "to": move.to,
+            "previous": move.previous,
+            "actor": move.actor,
+            "reason": move.reason,
+        }
+        for move in history
+    ]
 
 
-def aliases_then(history: Sequence[AliasMove], moment: int) -> list[Data]:
+def aliases_then(history: Sequence[AliasMove], moment: int) -> list[AliasAtTime]:
     """The version of each alias at a time, in UTC µs."""
     names = sorted({move.alias for move in history})
-    then = [{"alias": name, "version": registry.alias_at(history, name, moment)} for name in names]
-    return [{**row, "at": written(moment)} for row in then if row["version"] is not None]
+    return [
+        {"alias": name, "version": number, "at": written(moment)}
+        for name in names
+        if (number := registry.alias_at(history, name, moment)) is not None
+    ]
 
 
-def rows(gallery: Gallery, versions: Iterable[ModelVersion]) -> Iterator[Data]:
+def rows(gallery: Gallery, versions: Iterable[ModelVersion]) -> Iterator[ListedModel]:
     """The versions as listings show them, with their aliases."""
     aliases_by_family: dict[str, dict[str, int]] = {}
     for version in versions:
@@ -221,7 +299,7 @@ def search(
     sort: str = "",
     limit: int | None = None,
     after: str = "",
-) -> list[Data]:
+) -> list[ModelSearchHit]:
     """The versions for which every condition holds, such as ``auc>0.7`` or ``table=lake.flights``.
 
     The newest come first, or the best by the metric ``sort``. ``after`` is the last version of the
@@ -253,10 +331,10 @@ def search(
         ]
 
 
-def lineage(gallery: Gallery, version: ModelVersion) -> Data:
+def lineage(gallery: Gallery, version: ModelVersion) -> ModelLineage:
     """What a version was made from, and the versions that were made from it."""
-    made_from = asdict(version.lineage)
-    made_from["parents"] = [f"{version.family}:{number}" for number in version.lineage.parents]
+    parents = [f"{version.family}:{number}" for number in version.lineage.parents]
+    made_from: ModelSources = {**_provenance(version.lineage), "parents": parents}
     children = gallery.search(registry.having("parent", version.name))
     names = [child.name for child in reversed(children)]
     return {"version": version.name, "madeFrom": made_from, "parentOf": names}
