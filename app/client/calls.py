@@ -10,9 +10,7 @@ from tempfile import TemporaryDirectory
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from tondo.app.client.results import Result
 from tondo.features.system.boundary import boundary
-from tondo.features.system.progress import Advance, no_progress
 
 if TYPE_CHECKING:
     from tondo.app.catalog.resources import Resource
@@ -61,16 +59,6 @@ class Calls(ABC):
         ``files`` are fields of its request with tables in memory or paths, and ``out`` is the file
         that it makes.
         """
-
-    @abstractmethod
-    def start_training(
-        self, model: str, request: Mapping[str, Any], project: str | Path | None = None
-    ) -> str:
-        """Starts a run, given the other fields of the route ``POST /runs``; returns its id."""
-
-    @abstractmethod
-    def await_training(self, run: str, advance: Advance = no_progress) -> Result:
-        """Waits for a run that was started, and returns it. Raises the reason if it failed."""
 
     @abstractmethod
     def _known_views(self) -> Sequence[FeatureView]:

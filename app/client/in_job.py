@@ -16,7 +16,6 @@ from tondo.app.access.roles import EVERYWHERE, Role
 from tondo.app.catalog.names import STORED
 from tondo.app.client.local import Store
 from tondo.app.client.remote import Remote
-from tondo.app.client.results import Result
 from tondo.app.errors import Usage
 from tondo.app.installation.audit_log.record import on_record
 from tondo.app.installation.cluster import in_ray_job
@@ -30,6 +29,7 @@ from tondo.features.system.progress import Advance, no_progress
 from tondo.serving.errors import Forbidden
 
 if TYPE_CHECKING:
+    from tondo.app.runs.results import FinishedRun
     from tondo.features.offline.training_set import TrainingSet
 
 
@@ -157,7 +157,7 @@ class JobStore(Remote):
         request: Mapping[str, Any],
         project: str | Path | None = None,
         advance: Advance = no_progress,
-    ) -> Result:
+    ) -> FinishedRun:
         """Trains in this process, once the control API has accepted the request."""
         from tondo.app.runs.service.request import kept_request
         from tondo.app.runs.service.training import run_here

@@ -15,6 +15,7 @@ from tondo.app.catalog.names import STORED
 from tondo.app.client.installation import Installation
 from tondo.app.client.results import Result
 from tondo.app.errors import BadInput
+from tondo.app.installation.cluster import in_ray_job
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.terminal.progress import progress
 from tondo.features.system.progress import Advance, no_progress
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from tondo.app.access.roles import Identity
     from tondo.app.catalog.resources import Resource
     from tondo.app.operations.declaring import AnyOperation
+    from tondo.app.runs.results import FinishedRun
     from tondo.app.runs.service.request import RunRequest
     from tondo.features.definitions.views import FeatureView
     from tondo.features.offline.training_set import TrainingSet
@@ -129,19 +131,15 @@ class Store(Installation):
                 arguments["out"] = str(out)
             return self._do(operation, advance=advance, **arguments)
 
-    def start_training(
-        self, model: str, request: Mapping[str, Any], project: str | Path | None = None
-    ) -> str:
-        """Starts a run as a Ray job, given the other fields of ``POST /runs``; returns its id."""
-        from tondo.app.installation.audit_log.record import failure_on_record
-        from tondo.app.runs.service.training import located, start
+    def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
+        from tondo.app.runs.service.training import located
 
-        with failure_on_record(self._platform, "", model, "train"):
-            run = self._request(model, request, project)
-            start(self._platform, located(self._platform, run))
-        return run.run_id
+        return str(located(self._platform, self._request(model, request, project)).project)
 
-    def await_training(self, run: str, advance: Advance = no_progress) -> Result:
+    def _is_job_driver(self) -> bool:
+        return in_ray_job()
+
+    def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
         """Waits for a run that was started, and returns it. Raises the reason if it failed."""
         from tondo.app.runs.service.training import follow
 
@@ -164,13 +162,12 @@ class Store(Installation):
         request: Mapping[str, Any],
         project: str | Path | None = None,
         advance: Advance = no_progress,
-    ) -> Result:
+    ) -> FinishedRun:
         """Trains in this process, given the other fields of ``POST /runs``."""
-        from tondo.app.installation.audit_log.record import failure_on_record
         from tondo.app.runs.service.training import run_here
         from tondo.app.runs.service.training_quota import refuse_over_quota
 
-        with failure_on_record(self._platform, "", model, "train"):
+        with self._audit_failure("", model, "train"):
             run = self._request(model, request, project)
             refuse_over_quota(self._platform, run.family, run.run_id)
         run_here(self._platform, run, advance)

@@ -20,7 +20,6 @@ from tondo.app.catalog.resources import read_document
 from tondo.app.client.arrow_tables import files_in
 from tondo.app.client.connection import Connection
 from tondo.app.client.installation import Installation
-from tondo.app.client.results import Result
 from tondo.app.errors import BadInput, NotFound, Unavailable
 from tondo.app.installation.current_project import project_here
 from tondo.app.models.service.batch_predictions import is_lake_table
@@ -33,6 +32,7 @@ from tondo.features.offline.outputs import check_output
 from tondo.features.system.progress import Advance, no_progress
 
 if TYPE_CHECKING:
+    from tondo.app.runs.results import FinishedRun
     from tondo.features.definitions.views import FeatureView
 
 _log = logging.getLogger("tondo.connection")
@@ -122,22 +122,14 @@ class Remote(Installation):
 
     # Training
 
-    def start_training(
-        self, model: str, request: Mapping[str, Any], project: str | Path | None = None
-    ) -> str:
-        """Starts a run, given the other fields of the route ``POST /runs``; returns its id.
+    def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
+        folder = self._code_to_send(model, None if project is None else Path(project))
+        if folder is None:
+            return ""
+        with packed(folder) as file:
+            return self._connection.send(file)
 
-        The code is that on the platform's machine. If there is none, or with a ``project``, that
-        folder is sent, by default the current one.
-        """
-        body = {**request, "family": model}
-        code = self._code_to_send(model, None if project is None else Path(project))
-        if code is not None:
-            with packed(code) as file:
-                body["code"] = self._connection.send(file)
-        return str(self.ask("POST", "/runs", body)["run"])
-
-    def await_training(self, run: str, advance: Advance = no_progress) -> Result:
+    def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
         """Waits for a run that was started, and returns it. Raises the reason if it failed.
 
         Raises Unavailable if the run is not on record for too long.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from abc import abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from time import sleep
 from typing import TYPE_CHECKING, Any
@@ -77,6 +77,32 @@ class RunMethods(Calls):
         request = {"promote": promote, "why": why, "settings": as_texts(ranges), "search": search}
         return self._trained(model, request, project, local)
 
+    def start_training(
+        self, model: str, request: Mapping[str, Any], project: str | Path | None = None
+    ) -> str:
+        """Starts a run as a Ray job, given the other fields of ``POST /runs``; returns its id.
+
+        It trains the code in ``project``, else the code on the platform's machine, else that in the
+        current folder.
+        """
+        body = {**request, "family": model}
+        with self._audit_failure("", model, "train"):
+            if code := self._code(model, request, project):
+                body["code"] = code
+        return self._do(operations.train, request=body)["run"]
+
+    @abstractmethod
+    def await_training(self, run: str, advance: Advance = no_progress) -> FinishedRun:
+        """Waits for a run that was started, and returns it. Raises the reason if it failed."""
+
+    @abstractmethod
+    def _code(self, model: str, request: Mapping[str, Any], project: str | Path | None) -> str:
+        """A local project folder, or the id of an uploaded one; empty for the platform's code."""
+
+    def _is_job_driver(self) -> bool:
+        """Whether this process is a Ray job with direct access to the platform."""
+        return False
+
     def _train_here(
         self,
         model: str,
@@ -129,15 +155,32 @@ class RunMethods(Calls):
         is_local: bool | None,
     ) -> FinishedRun:
         self._warn_of_other_code(model, project)
+        if is_local is None:
+            is_local = bool(self._why_here(model, request, project))
         with progress(f"train {model}") as advance:
-            if is_local or (is_local is None and self._why_here(model, request, project)):
-                return self._train_here(model, request, project, advance)
-            run = self.start_training(model, request, project)
-            try:
-                return self.await_training(run, advance)
-            except KeyboardInterrupt:
-                self.cancel_run(run)
-                raise
+            return self._run_to_end(
+                model, request, project, advance, is_local=is_local, on_interrupt=self.cancel_run
+            )
+
+    def _run_to_end(
+        self,
+        model: str,
+        request: Mapping[str, Any],
+        project: str | Path | None,
+        advance: Advance,
+        *,
+        is_local: bool,
+        on_interrupt: Callable[[str], object],
+    ) -> FinishedRun:
+        """Trains in this process or as a job. Ctrl-C passes a job's run to ``on_interrupt``."""
+        if is_local:
+            return self._train_here(model, request, project, advance)
+        run = self.start_training(model, request, project)
+        try:
+            return self.await_training(run, advance)
+        except KeyboardInterrupt:
+            on_interrupt(run)
+            raise
 
     def _ended(self, run: RunDetails) -> FinishedRun:
         """A run with its result on the same level. Raises the reason if it failed."""

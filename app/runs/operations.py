@@ -124,19 +124,17 @@ def show_run(platform: Platform, run: str) -> RunDetails:
 @operation("POST", "/runs", Role.DEVELOPER, Scope.CHOSEN)
 def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
     """Starts to train a model, with the code on the platform's machine or that the caller sends."""
-    name = of_caller(platform, who).called("ModelFamily", request.family)
-    seen(who, platform, {"family": name})
-    with platform.catalog() as catalog:
-        family = catalog.get("ModelFamily", name).resource
-    refuse_without(who, Role.OWNER if request.promote else Role.DEVELOPER, family.project)
-    run_id = allocate_run_id(platform, who, name, request.run)
-    run = request_of(platform, request.model_copy(update={"run": run_id}), name)
+    if not who.name and request.code and Path(request.code).is_dir():
+        # A local user names a project folder, whose model need not be applied.
+        run = request_of(platform, request, request.family)
+        run = replace(run, project=Path(request.code))
+    else:
+        name = _authorized_family(platform, who, request)
+        run_id = allocate_run_id(platform, who, name, request.run)
+        run = request_of(platform, request.model_copy(update={"run": run_id}), name)
     try:
         if run.project is None:
-            project = _project_of(
-                platform, who, family, request.code, sent_to(platform, run.run_id)
-            )
-            run = replace(run, project=project)
+            run = replace(run, project=_project_of(platform, who, run, request.code))
         run = replace(run, by=who.name)
         if request.in_job:
             refuse_over_quota(platform, run.family, run.run_id)
@@ -148,6 +146,16 @@ def train(platform: Platform, who: Identity, request: Training) -> StartedRun:
             shutil.rmtree(platform.home.training / run.run_id, ignore_errors=True)
         raise
     return {"run": run.run_id}
+
+
+def _authorized_family(platform: Platform, who: Identity, request: Training) -> str:
+    """The stored name of the family to train. Raises NotFound or Forbidden."""
+    name = of_caller(platform, who).called("ModelFamily", request.family)
+    seen(who, platform, {"family": name})
+    with platform.catalog() as catalog:
+        project = catalog.get("ModelFamily", name).resource.project
+    refuse_without(who, Role.OWNER if request.promote else Role.DEVELOPER, project)
+    return name
 
 
 def request_of(
@@ -163,10 +171,10 @@ def request_of(
     return replace(run, run_id=request.run or new_run_id(family))
 
 
-def _project_of(
-    platform: Platform, who: Identity, family: Resource, sent: str, folder: Path
-) -> Path:
-    """The project folder with a model's code; what was ``sent`` is written into ``folder``."""
+def _project_of(platform: Platform, who: Identity, run: RunRequest, sent: str) -> Path:
+    """The project folder with a model's code; what was ``sent`` is unpacked for the run."""
+    with platform.catalog() as catalog:
+        family = catalog.get("ModelFamily", run.family).resource
     latest = latest_sent(platform, family.name)
     if sent:
         instead = ""
@@ -175,6 +183,7 @@ def _project_of(
                 "To train with the code that the platform already has, run this outside the "
                 f"project's folder: tondo train {family.name}"
             )
+        folder = sent_to(platform, run.run_id)
         return project_in(platform, who, sent, folder, family.project, instead)
     if family.origin:
         return project_of(Path(family.origin))

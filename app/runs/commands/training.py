@@ -103,25 +103,16 @@ def run_training(
     is_local: bool | None,
 ) -> FinishedRun:
     """Runs a training and shows its progress. Ctrl-C cancels it."""
-    from tondo.app.client.remote import Remote
-    from tondo.app.installation.cluster import in_ray_job
-
     here()._warn_of_other_code(model, project)
     if is_local is None:
-        is_local = in_ray_job() and not isinstance(here(), Remote)
+        is_local = here()._is_job_driver()
         if not is_local and (why := here()._why_here(model, request, project)):
             is_local = True
             note(f"training in this process, as {why} (--job trains on the cluster)")
     with progress(f"{verb} {model}", in_logs=True) as advance:
-        if is_local:
-            done = here()._train_here(model, request, project, advance)
-        else:
-            run = here().start_training(model, request, project)
-            try:
-                done = here().await_training(run, advance)
-            except KeyboardInterrupt:
-                _cancel_or_leave(run)
-                raise
+        done = here()._run_to_end(
+            model, request, project, advance, is_local=is_local, on_interrupt=_cancel_or_leave
+        )
     for view in done.get("toMaterialize", ()):
         note(f"{view} is not online yet: tondo features materialize {view}")
     return done

@@ -10,10 +10,9 @@ from itertools import islice
 from pathlib import Path
 from typing import Any
 
-from tondo.app.catalog.documents import document_of, status_data
+from tondo.app.catalog.documents import status_data
 from tondo.app.catalog.model_versions import main_metrics
 from tondo.app.catalog.resources import Resource, Status, Stored
-from tondo.app.catalog.results import ResourceDocument
 from tondo.app.catalog.run_status import (
     CANCELLED,
     FAILED,
@@ -37,7 +36,6 @@ from tondo.app.runs.service.compute_usage import USAGE_FILE, saved_usage
 from tondo.app.runs.service.costs import run_costs
 from tondo.app.runs.service.request import job_of
 from tondo.app.runs.service.run_folder import cancelled_by, is_at_work, last_sign, settle
-from tondo.app.runs.service.training_quota import with_usage
 from tondo.app.times import written
 from tondo.features.durations import SECOND
 from tondo.training.gallery import Gallery, ModelVersion
@@ -125,13 +123,6 @@ def current_state(platform: Platform, run: Stored) -> Stored:
     if platform.cluster() is not None or is_at_work(platform.home.training / run.resource.name):
         return run
     return without_process(platform, run)
-
-
-def document(platform: Platform, stored: Stored) -> ResourceDocument:
-    """A resource as ``tondo get -o json`` shows it."""
-    if stored.resource.kind == "Quota":
-        return document_of(with_usage(platform, stored))
-    return document_of(current_state(platform, stored))
 
 
 def without_process(platform: Platform, run: Stored) -> Stored:

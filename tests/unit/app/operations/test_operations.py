@@ -82,7 +82,7 @@ CALLS: dict[str, tuple[Any, ...]] = {
 """Methods with arguments that they cannot do without."""
 OTHERS = {"await_training", "join", "predict_rows", "start_training", "_why_here", "write_report"}
 """Methods that ask for nothing by themselves, or need a real answer."""
-LOADING = {"GET /definitions", "POST /apply", "POST /runs"}
+LOADING = {"GET /definitions"}
 """The methods of these load projects, and know their folders."""
 ANSWERING = {"GET /models/{reference}/report"}
 SENDING = {f"{o.method} {o.path}" for o in vars(transfer).values() if isinstance(o, Operation)}
@@ -109,8 +109,9 @@ class Recorder(Installation):
             "phase": "Succeeded",
             "run": "r",
         }
+        plan = {"changes": [{"action": "create"}], "warnings": [], "position": 0}
         is_list = get_origin(operation.signature.return_annotation) is list
-        return [] if is_list else {**found, "features": [], "total": 0}
+        return [] if is_list else {**found, "features": [], "total": 0, **plan}
 
     def _begin(self, operation: Operation, **arguments: Any) -> Any:
         return self._do(operation, **arguments)
@@ -129,7 +130,7 @@ class Recorder(Installation):
     def _known_views(self) -> Any:
         return ()
 
-    def start_training(self, *about: Any) -> str:
+    def _code(self, *about: Any) -> str:
         return "r"
 
     def await_training(self, run: str, *about: Any) -> Any:

@@ -20,7 +20,6 @@ from tondo.app.errors import BadInput, Conflict, DefinitionError
 from tondo.app.installation.compose import Platform, open_platform
 from tondo.app.monitoring.policy.default_monitors import monitors_to_change
 from tondo.app.operations.reach import Reach, role_for
-from tondo.app.runs.service.runs import document
 from tondo.app.runs.service.training_quota import TrainingQuotas, refuse_over_quota
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import DAY
