@@ -1,0 +1,1 @@
+"""Results of the operations on feature data, training sets and the lake."""

@@ -1,0 +1,56 @@
+"""Results of the operations on the lake's tables. Times are RFC 3339 in UTC."""
+
+from typing import NotRequired
+
+from typing_extensions import TypedDict
+
+
+class ListedTable(TypedDict):
+    """A lake table with its current size; ``changedAt`` is null if it has no snapshots."""
+
+    table: str
+    rows: int
+    bytes: int
+    files: int
+    snapshots: int
+    tags: int
+    changedAt: str | None
+
+
+class TableSnapshot(TypedDict):
+    """A snapshot, with the size of the whole table at that time."""
+
+    snapshot: int
+    at: str
+    kind: str
+    rows: int
+    files: int
+    bytes: int
+    tags: list[str]
+
+
+class MaintainedTable(TypedDict):
+    """What maintenance did to a table; a dry run reports only ``tagged`` and ``snapshots``.
+
+    ``rows``, ``snapshots``, ``files`` and ``bytes`` count what was removed. ``compacted`` files
+    were merged ``into`` fewer. ``busy`` says why work was postponed, or is empty.
+    """
+
+    table: str
+    rows: NotRequired[int]
+    compacted: NotRequired[int]
+    into: NotRequired[int]
+    tagged: list[str]
+    snapshots: int
+    files: NotRequired[int]
+    bytes: NotRequired[int]
+    busy: NotRequired[str]
+
+
+class PublishedTable(TypedDict):
+    """A table and its ``name`` in the external catalog; ``problem`` is empty on success."""
+
+    table: str
+    name: str
+    problem: str
+    hint: str

@@ -1,0 +1,53 @@
+"""Results of previewing and ingesting files."""
+
+from typing import Any, NotRequired
+
+from typing_extensions import TypedDict
+
+
+class PreviewedColumn(TypedDict):
+    """A column with its first values; if its ``type`` is null, ``why`` gives the reason."""
+
+    name: str
+    type: str | None
+    values: list[Any]
+    why: str
+    hint: str
+
+
+class FilePreview(TypedDict):
+    """How a file would be read; ``schema`` and ``expect`` are suggested code, or empty."""
+
+    file: str
+    form: str
+    columns: list[PreviewedColumn]
+    schema: str
+    expect: str
+
+
+class IngestResult(TypedDict):
+    """The row counts of an ingestion, with the ``skipped`` files and ``ignored`` columns.
+
+    A direct load has ``known``, ``doubled`` and ``replaced``; a load through a stream has ``late``
+    and ``duplicates``. ``leftOut`` gives the reason for each ignored column.
+    """
+
+    table: str
+    rows: int
+    known: NotRequired[int]
+    doubled: NotRequired[int]
+    replaced: NotRequired[int]
+    refused: int
+    malformed: int
+    late: NotRequired[int]
+    duplicates: NotRequired[int]
+    snapshot: int | None
+    nothingToDo: bool
+    skipped: list[str]
+    ignored: list[str]
+    leftOut: dict[str, str]
+    remarks: list[str]
+    conflicting: NotRequired[int]
+    brokenRules: NotRequired[dict[str, int]]
+    replacedAll: NotRequired[bool]
+    toMaterialize: NotRequired[list[str]]

@@ -1,0 +1,71 @@
+"""Results of materializing features and reading them online."""
+
+from typing import Any, NotRequired
+
+from typing_extensions import TypedDict
+
+
+class MaterializedVersion(TypedDict):
+    """A new online version of a view, with the rows available before ``cut`` (UTC µs).
+
+    ``keys`` counts entities. ``earlierThan`` is the previous version if that had a later cut, and
+    ``leftOut`` counts the rows from files that became available after the cut.
+    """
+
+    view: str
+    version: int
+    cut: int
+    keys: int
+    remarks: NotRequired[list[str]]
+    earlierThan: NotRequired[int]
+    leftOut: NotRequired[int]
+
+
+class MaterializeResult(MaterializedVersion):
+    """A view's new online version; ``kept`` has those of earlier definitions still in use."""
+
+    kept: NotRequired[list[MaterializedVersion]]
+
+
+class OutageSnapshot(TypedDict):
+    """A fallback copy of a view's features for ``keys`` entities, as of ``cut`` (UTC µs)."""
+
+    view: str
+    cut: int
+    keys: int
+
+
+class OnlineReadPosition(TypedDict):
+    """The online version that was read, its ``cut`` (UTC µs), and the stream's offsets."""
+
+    version: int
+    cut: int
+    offsets: list[int]
+
+
+class OnlineValueProvenance(TypedDict):
+    """Where a value came from; ``tier`` is the cache or store, or null if none was read."""
+
+    value: Any
+    state: str
+    substitute: str
+    at: str
+    position: OnlineReadPosition | None
+    tier: str | None
+    age_s: float | None
+
+
+class OfflineRead(TypedDict):
+    """The snapshot of each table that was read, for a time that is no longer online."""
+
+    snapshots: dict[str, int]
+
+
+class OnlineValues(TypedDict):
+    """The features of one entity, by column; ``provenance`` and ``offline`` need ``explain``."""
+
+    values: dict[str, Any]
+    states: dict[str, str]
+    provenance: NotRequired[dict[str, OnlineValueProvenance]]
+    offline: NotRequired[OfflineRead]
+    remarks: NotRequired[list[str]]
