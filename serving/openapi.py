@@ -120,6 +120,8 @@ REQUESTS: Mapping[str, Schema] = {
 }
 """The request bodies, by operation."""
 
+_MODEL = whole(family=_TEXT, version={"type": "integer"}, arm=_TEXT)
+_PARTS = {"parts": {"type": "object", "additionalProperties": _MODEL}}
 _PROVENANCE = {"provenance": {"type": "array", "items": _ANY_OBJECT}}
 
 
@@ -129,11 +131,12 @@ def predicted(answer: Answer | None = None) -> Schema:
     return _record(
         {
             "predictions": {"type": "array", "items": _prediction(answer)},
-            "model": whole(family=_TEXT, version={"type": "integer"}, arm=_TEXT),
+            "model": _MODEL,
             "degradation": _DEGRADATION,
             "request_id": _TEXT,
             **({"predicted_classes": _CLASSES} if has_classes else {}),
             **_PROVENANCE,
+            **(_PARTS if answer is None else {}),  # a chain has no document of its own
         },
         ["predictions", "model", "degradation", "request_id"],
     )

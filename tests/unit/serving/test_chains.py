@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
+import jsonschema
 import pytest
 
+from tests.support.result_types import mismatches
 from tests.unit.conftest import BODY
 from tondo.serving.inputs.policy import ServingPolicy
 from tondo.serving.models.desired import DesiredModel, DesiredState
+from tondo.serving.openapi import predicted
+from tondo.serving.results import PredictionResponse
 
 PATH = "/v1/models/both/predict"
 
@@ -45,6 +49,15 @@ def test_a_model_reads_the_answer_of_another(replica: Any) -> None:
     names = ("request_id", "arm", "prediction", "one", "one_version", "two", "two_version")
     assert [whole[name] for name in names] == ["r", "chain", 3.5, 2.5, 1, 3.5, 2]
     assert {each["request_id"] for each in logged(replica, "flights.late")} == {"r.one", "r.two"}
+
+
+@pytest.mark.parametrize("model", ["a", "both"])
+def test_responses_match_the_published_schemas(replica: Any, model: str) -> None:
+    """Both the prediction service and the control API declare every key, including ``parts``."""
+    serve(replica, {"name": "one", "model": "a"}, {"name": "two", "model": "b"})
+    response = replica.replica.predictor.predict(model, BODY, "r", explain=True)
+    assert not mismatches(PredictionResponse, response)
+    jsonschema.validate(response, predicted())
 
 
 @pytest.mark.parametrize(
