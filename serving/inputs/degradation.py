@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from tondo.features.online import Served
 from tondo.features.online.served import ServedMany
 from tondo.serving.inputs.plan import written_time
+from tondo.serving.results import PredictionDegradation
 
 _LEVEL = {"stale": 1, "default": 2, "missing": 2, "snapshot": 3}
 
@@ -31,9 +32,9 @@ class Degradation:
     reason: str = ""
     snapshot: int = 0
 
-    def data(self) -> dict[str, object]:
+    def data(self) -> PredictionDegradation:
         """The degradation as it appears in a response."""
-        data: dict[str, object] = {"level": self.level, "features": self.features}
+        data: PredictionDegradation = {"level": self.level, "features": self.features}
         if self.snapshot:
             data["snapshot"] = written_time(self.snapshot)
         if self.fallback:

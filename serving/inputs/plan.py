@@ -13,6 +13,7 @@ from tondo.features.errors import BadInput
 from tondo.features.online import Served
 from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.fields import EPOCH, Field, are_plain, field, read_fields
+from tondo.serving.results import ServedPosition, ServedProvenance
 
 _MANY = 32
 """For fewer rows, it takes less time to check one after the other."""
@@ -115,7 +116,7 @@ def written_time(moment: int) -> str:
 _UNKNOWN = (None, None)
 
 
-def provenance(plan: RequestShape, served: Served, q: int) -> dict[str, object]:
+def provenance(plan: RequestShape, served: Served, q: int) -> dict[str, ServedProvenance]:
     """For each feature its value, state and substitute, and the position and time of the read.
 
     ``tier`` is the cache or store that had the cells. ``age_s`` says how many seconds ago they were
@@ -143,6 +144,6 @@ def provenance(plan: RequestShape, served: Served, q: int) -> dict[str, object]:
     }
 
 
-def position_data(version: int, cut: int, offsets: Sequence[int]) -> dict[str, object]:
+def position_data(version: int, cut: int, offsets: Sequence[int]) -> ServedPosition:
     """One view's position as data: version, its cut (UTC µs) and the head offsets."""
     return {"version": version, "cut": cut, "offsets": list(offsets)}

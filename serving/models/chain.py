@@ -12,8 +12,8 @@ from tondo.serving.inputs.body import Request, Row
 from tondo.serving.inputs.degradation import Degradation
 from tondo.serving.inputs.fields import Field, near_names
 from tondo.serving.inputs.plan import RequestShape
+from tondo.serving.results import AnsweringModel, PredictionDegradation
 
-Data = Mapping[str, Any]
 CHAIN = "chain"
 """The arm of answers that several models have given together."""
 FLAGS = {"yes": True, "on": True, "no": False, "off": False}
@@ -35,12 +35,12 @@ class Part:
     when: Mapping[str, Sequence[Any]] = field(default_factory=dict)
     unless: Mapping[str, Sequence[Any]] = field(default_factory=dict)
 
-    def is_asked(self, values: Data) -> bool:
+    def is_asked(self, values: Mapping[str, Any]) -> bool:
         """Whether it is asked for a row with these request fields and earlier answers."""
         return _hold(self.when, values) and not (self.unless and _hold(self.unless, values))
 
 
-def _hold(conditions: Mapping[str, Sequence[Any]], values: Data) -> bool:
+def _hold(conditions: Mapping[str, Sequence[Any]], values: Mapping[str, Any]) -> bool:
     return all(_fits(values.get(name), allowed) for name, allowed in conditions.items())
 
 
@@ -49,7 +49,7 @@ def is_range(allowed: Sequence[Any]) -> bool:
     return len(allowed) == 2 and all(isinstance(end, int | float) for end in allowed)
 
 
-def _with_flags(part: Data) -> Part:
+def _with_flags(part: Mapping[str, Any]) -> Part:
     """A part whose conditions also have the booleans that their words can mean."""
 
     def extended(allowed: Sequence[Any]) -> list[Any]:
@@ -80,7 +80,7 @@ class Chain:
     weights: Mapping[str, float]
 
     @classmethod
-    def of(cls, data: Data) -> Chain:
+    def of(cls, data: Mapping[str, Any]) -> Chain:
         """A chain from the data of its resource."""
         return cls(tuple(map(_with_flags, data["parts"])), data["weights"])
 
@@ -93,8 +93,8 @@ class Together:
     request: Request
     shapes: Mapping[str, RequestShape]
     answers: list[dict[str, Any]] = field(init=False)
-    versions: dict[str, Data] = field(default_factory=dict)
-    degradations: dict[str, Data] = field(default_factory=dict)
+    versions: dict[str, AnsweringModel] = field(default_factory=dict)
+    degradations: dict[str, PredictionDegradation] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.answers = [{} for _ in self.request.rows]
@@ -113,7 +113,7 @@ class Together:
                 places.append(place)
         return places, self.request._replace(rows=tuple(rows))
 
-    def note(self, part: Part, places: Sequence[int], answer: Data) -> None:
+    def note(self, part: Part, places: Sequence[int], answer: Mapping[str, Any]) -> None:
         """Keeps what a part has answered."""
         for place, prediction in zip(places, answer["predictions"], strict=True):
             self.answers[place][part.name] = prediction
@@ -155,7 +155,7 @@ class Together:
         """The answers of all parts and their versions, as the log has features."""
         return [self._served(answers, q) for answers in self.answers]
 
-    def _served(self, answers: Data, q: int) -> Served:
+    def _served(self, answers: Mapping[str, Any], q: int) -> Served:
         values: list[Any] = []
         for part in self.chain.parts:
             answer = answers.get(part.name)
@@ -164,7 +164,7 @@ class Together:
         states = ["absent" if value is None else "value" for value in values]
         return Served(values, states, ["none"] * len(values), {}, q)
 
-    def _answer(self, answers: Data) -> Any:
+    def _answer(self, answers: Mapping[str, Any]) -> Any:
         if not answers:
             raise BadInput(
                 "no part answers one of the rows", "Add a part without conditions to the chain."

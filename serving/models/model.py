@@ -18,6 +18,7 @@ from tondo.serving.arms.split import CURRENT
 from tondo.serving.inputs.degradation import Degradation, degradation_of
 from tondo.serving.inputs.plan import RequestShape
 from tondo.serving.monitoring.input_counts import Watch
+from tondo.serving.results import AnsweringModel
 from tondo.training.package.answer import PROBABILITY, Answer
 from tondo.training.package.columns import ReadTexts
 from tondo.training.package.conversions import Conversion
@@ -59,7 +60,7 @@ class Version:
     arm: str = CURRENT
     answers: DType = "float"
 
-    def data(self) -> dict[str, object]:
+    def data(self) -> AnsweringModel:
         """The version as it appears in a response."""
         return {"family": self.family, "version": self.version, "arm": self.arm}
 

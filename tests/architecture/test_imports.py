@@ -93,6 +93,7 @@ ONLY_HERE_MAY = {
     "serving/web/short_requests": {"httptools", "uvicorn"},
     "serving/on_ray": {"ray"},
     "serving/prediction_logs/records": {"msgpack"},
+    "serving/results": {"typing_extensions"},
     "serving/rpc": {"grpc", "tritonclient"},
     "genai_gateway/upstreams/connection": {"httptools"},
     "genai_gateway/providers/bedrock": {"botocore"},
