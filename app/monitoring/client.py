@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tondo.app.client.arguments import Length, Moment, length_text, time_text
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, Result
+from tondo.app.client.results import Listing, as_result
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.monitoring import operations
+    from tondo.app.monitoring.results.drift import MonitorCheck
+    from tondo.app.monitoring.results.quality import LiveQuality, ModelHealth
+    from tondo.app.monitoring.results.served import ConsistencyCheck
 else:
     operations = lazy_module("tondo.app.monitoring.operations")
 
@@ -18,15 +21,17 @@ else:
 class MonitoringMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for checking models in production."""
 
-    def check(self, service: str) -> Result:
+    def check(self, service: str) -> ConsistencyCheck:
         """Compares served feature values with their offline recomputation."""
-        return Result(self._work(operations.check, f"check {service}", service=service))
+        return as_result(self._work(operations.check, f"check {service}", service=service))
 
-    def check_monitor(self, monitor: str, until: Moment | None = None) -> Result:
+    def check_monitor(self, monitor: str, until: Moment | None = None) -> MonitorCheck:
         """Compares recent data with the champion's training data."""
         request = {"until": time_text(until)}
         title = f"monitor {monitor}"
-        return Result(self._work(operations.check_monitor, title, monitor=monitor, request=request))
+        return as_result(
+            self._work(operations.check_monitor, title, monitor=monitor, request=request)
+        )
 
     def quality(
         self,
@@ -36,7 +41,7 @@ class MonitoringMethods(Calls):
         until: Moment | None = None,
         every: Length | None = None,
         within: Length = "7d",
-    ) -> Result:
+    ) -> LiveQuality:
         """Scores each version's logged predictions on outcomes that became known ``within`` a time.
 
         There is one row for each version and, with ``every``, for each step of time.
@@ -44,8 +49,8 @@ class MonitoringMethods(Calls):
         request = {"from": time_text(since), "until": time_text(until)}
         request |= {"every": length_text(every), "within": length_text(within)}
         title = f"quality {family}"
-        return Result(self._work(operations.quality, title, family=family, request=request))
+        return as_result(self._work(operations.quality, title, family=family, request=request))
 
-    def model_health(self, family: str = "") -> Listing[dict[str, Any]]:
+    def model_health(self, family: str = "") -> Listing[ModelHealth]:
         """How well models are maintained: the findings on each champion, the worst first."""
         return Listing(self._do(operations.health, family=family))

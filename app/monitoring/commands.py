@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -18,6 +18,10 @@ from tondo.app.terminal.output import (
     show_one,
 )
 from tondo.app.terminal.progress import progress
+
+if TYPE_CHECKING:
+    from tondo.app.monitoring.results.drift import ColumnDrift, MonitorCheck, SourceFreshness
+    from tondo.app.monitoring.results.quality import VersionQuality
 
 app = typer.Typer(help="Check data drift and live model quality.", no_args_is_help=True)
 
@@ -55,7 +59,7 @@ def check(
     show_one(data, output, lambda: _text(data))
 
 
-def _act_on(name: str, until: str | None) -> dict[str, Any]:
+def _act_on(name: str, until: str | None) -> MonitorCheck:
     """Checks a monitor as the platform's own jobs do."""
     from tondo.app.monitoring.service.acting import check_monitor
     from tondo.app.operations.requests import end_of
@@ -87,7 +91,7 @@ def quality(
     """Score each version's logged predictions on real outcomes."""
     scores = here().quality(family, since=since, until=until, every=every, within=within)
     names = list(dict.fromkeys(name for row in scores["versions"] for name in row["metrics"]))
-    columns = {
+    columns: dict[str, Callable[[VersionQuality], object]] = {
         "VERSION": lambda row: row["version"],
         "FROM": lambda row: brief(row["from"]),
         "PREDICTIONS": lambda row: row["predictions"],
@@ -106,11 +110,11 @@ def quality(
         show_one(scores, output, str)
 
 
-def _metric(name: str) -> Any:
+def _metric(name: str) -> Callable[[VersionQuality], float | None]:
     return lambda row: row["metrics"].get(name)
 
 
-def _text(data: Mapping[str, Any]) -> str:
+def _text(data: MonitorCheck) -> str:
     fresh = [_fresh(each) for each in data["freshness"]]
     header = ["COLUMN", "SEGMENT", "DRIFTED", "PSI", "ABOVE"]
     header += ["MISSING", "IN TRAINING", "NEW", "EXPECTED"]
@@ -120,13 +124,13 @@ def _text(data: Mapping[str, Any]) -> str:
     return "\n".join([data["text"], *table, *fresh, *rules])
 
 
-def _fresh(source: dict[str, Any]) -> str:
+def _fresh(source: SourceFreshness) -> str:
     if source["stale"]:
         return f"{source['source']}: STALE, no event for longer than the monitor allows"
     return f"{source['source']}: newest event known since {brief(source['newest'])}"
 
 
-def _cells(column: dict[str, Any]) -> list[str]:
+def _cells(column: ColumnDrift) -> list[str]:
     # The threshold of a column without values is infinite, which JSON stores as null.
     has_psi = column["psiThreshold"] not in (None, float("inf"))
     return [

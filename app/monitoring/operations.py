@@ -9,11 +9,14 @@ from pydantic import BaseModel, ConfigDict, Field
 from tondo.app.access.roles import Identity, Role
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
+from tondo.app.monitoring.results.drift import MonitorCheck
+from tondo.app.monitoring.results.quality import LiveQuality, ModelHealth
+from tondo.app.monitoring.results.served import ConsistencyCheck
 from tondo.app.monitoring.service import acting, served_check
 from tondo.app.monitoring.service.live_quality import Period, live_quality
 from tondo.app.monitoring.service.model_health import model_health
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data, seen, visible
+from tondo.app.operations.permissions import seen, visible
 from tondo.app.operations.requests import Until, end_of
 from tondo.app.operations.subjects import families_in
 from tondo.app.times import read_duration, read_moment
@@ -32,13 +35,15 @@ class Quality(BaseModel):
 
 
 @operation("POST", "/monitors/{monitor}/check", Role.VIEWER, changes=False)
-def check_monitor(platform: Platform, monitor: str, request: Until, advance: Advance) -> Data:
+def check_monitor(
+    platform: Platform, monitor: str, request: Until, advance: Advance
+) -> MonitorCheck:
     """Compares recent data with the champion's training data."""
     return acting.check_monitor(platform, monitor, end_of(platform, request.until), advance)
 
 
 @operation("POST", "/families/{family}/quality", Role.VIEWER, changes=False)
-def quality(platform: Platform, family: str, request: Quality, advance: Advance) -> Data:
+def quality(platform: Platform, family: str, request: Quality, advance: Advance) -> LiveQuality:
     """Scores each version's logged predictions on real outcomes."""
     with usage():
         start, end = (read_moment(t) if t else None for t in (request.since, request.until))
@@ -48,13 +53,13 @@ def quality(platform: Platform, family: str, request: Quality, advance: Advance)
 
 
 @operation("POST", "/services/{service}/check", Role.VIEWER)
-def check(platform: Platform, service: str, advance: Advance) -> Data:
+def check(platform: Platform, service: str, advance: Advance) -> ConsistencyCheck:
     """Compares served feature values with their offline recomputation."""
     return served_check.check(platform, platform.library(), service, advance)
 
 
 @operation("GET", "/health", Role.VIEWER, Scope.CHOSEN)
-def health(platform: Platform, who: Identity, family: str = "") -> list[Data]:
+def health(platform: Platform, who: Identity, family: str = "") -> list[ModelHealth]:
     """How well models are maintained: the findings on each champion, the worst first."""
     if family:
         seen(who, platform, {"family": family})

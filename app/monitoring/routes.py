@@ -8,17 +8,19 @@ from fastapi import Query
 
 from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, Installed, Routes
+from tondo.app.monitoring.results.drift import RecordedDriftCheck
+from tondo.app.monitoring.results.served import LoggedPrediction, PredictionRecord
 from tondo.app.monitoring.service.acting import results
 from tondo.app.monitoring.service.latest_answers import latest_answers
 from tondo.app.monitoring.service.served_check import record_of
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data, visible_families
+from tondo.app.operations.permissions import visible_families
 
 routes = Routes("Observations")
 
 
 @routes.add("GET", "/monitors/{monitor}/results", Role.VIEWER)
-def drift(platform: Installed, monitor: str) -> list[Data]:
+def drift(platform: Installed, monitor: str) -> list[RecordedDriftCheck]:
     """What the latest checks of a monitor found, the oldest first."""
     return results(platform, monitor)
 
@@ -29,7 +31,7 @@ def prediction_record(
     who: Caller,
     request: str,
     recompute: Annotated[bool, Query(description="Also compute the features offline.")] = False,
-) -> Data:
+) -> PredictionRecord:
     """Who answered the request with this ``request_id``, and from which features."""
     is_visible = visible_families(platform, who)
     return record_of(platform, request, has_recomputed=recompute, is_visible=is_visible)
@@ -38,6 +40,6 @@ def prediction_record(
 @routes.add("GET", "/families/{family}/predictions", Role.VIEWER)
 def latest_predictions(
     platform: Installed, family: str, limit: Annotated[int, Query(ge=1, le=1_000)] = 20
-) -> list[Data]:
+) -> list[LoggedPrediction]:
     """What the models of a family answered last, newest first, as far as it is in the log."""
     return latest_answers(platform.lake(), family, limit)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
 
+from tondo.app.monitoring.results.quality import ModelHealthFinding
 from tondo.app.slo.policy.service_levels import FROZEN_TIERS
 from tondo.features.durations import DAY
 from tondo.training.gallery import ModelVersion
@@ -40,7 +40,7 @@ class Finding:
     what: str
     hint: str = ""
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> ModelHealthFinding:
         """As JSON-able data."""
         return {"about": self.about, "good": self.is_good, "what": self.what, "hint": self.hint}
 

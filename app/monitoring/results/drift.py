@@ -74,9 +74,14 @@ class DriftRuleDecision(TypedDict):
     why: str
 
 
-class MonitorCheck(DriftCheck):
-    """A drift check with each rule's decision; ``run`` is the run that ``--act`` began, if any."""
+class MonitorAction(TypedDict):
+    """With ``--act``, the run that a rule started; empty if none did."""
+
+    run: NotRequired[str]
+
+
+class MonitorCheck(DriftCheck, MonitorAction):
+    """A drift check with each rule's decision; only ``tondo monitor check --act`` adds ``run``."""
 
     text: str
     rules: dict[str, DriftRuleDecision]
-    run: NotRequired[str]

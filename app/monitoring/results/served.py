@@ -6,7 +6,7 @@ from typing_extensions import TypedDict
 
 
 class ConsistencyGap(TypedDict):
-    """How long (µs) the oldest event not yet online had waited at a request; null if none had."""
+    """Percentiles of how far (µs) served values lagged behind events; null if unknown."""
 
     p50: float | None
     p99: float | None

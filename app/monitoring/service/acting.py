@@ -18,6 +18,12 @@ from tondo.app.failures import failure_of
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.monitoring.policy.retraining import Decision, Hold, Retrain
+from tondo.app.monitoring.results.drift import (
+    DriftRuleDecision,
+    MonitorAction,
+    MonitorCheck,
+    RecordedDriftCheck,
+)
 from tondo.app.monitoring.service.drift import DriftResult, because, check_drift, decide_by
 from tondo.app.runs.service.request import RunRequest, new_run_id
 from tondo.app.runs.service.training import begin
@@ -26,7 +32,6 @@ from tondo.features.system.progress import Advance
 
 Train = Callable[[RunRequest], None]
 DRIFTED, STEADY, STALE, UNKNOWN = "Drifted", "Steady", "Stale", "Unknown"
-Data = dict[str, Any]
 _KEPT = 60
 """The number of checks that are kept of each monitor."""
 _WHO = "tondo monitor"
@@ -34,7 +39,7 @@ _WHO = "tondo monitor"
 
 def check_monitor(
     platform: Platform, name: str, end: int, advance: Advance, *, acts: bool = False
-) -> Data:
+) -> MonitorCheck:
     """Compares the monitor's window before ``end`` (UTC µs) with a version's training data.
 
     With ``acts``, records the result, and starts a run if a rule decides so.
@@ -53,12 +58,12 @@ def check_monitor(
                     commands, name, failure_of(error).why, platform.clock.now(), failures
                 )
         raise
-    rules = {
+    rules: dict[str, DriftRuleDecision] = {
         rule: {"decision": type(decision).__name__, "why": decision.why}
         for rule, decision in decisions.items()
     }
-    data = {**result.data(), "text": result.text, "rules": rules}
-    return {**data, "run": _act_on(platform, result, decisions, before)} if acts else data
+    action: MonitorAction = {"run": _act_on(platform, result, decisions, before)} if acts else {}
+    return {**result.data(), "text": result.text, "rules": rules, **action}
 
 
 def _act_on(
@@ -97,7 +102,7 @@ def _act_on(
     return run
 
 
-def _unconfirmed(earlier: Sequence[Data], result: DriftResult) -> list[str]:
+def _unconfirmed(earlier: Sequence[RecordedDriftCheck], result: DriftResult) -> list[str]:
     """The columns and segments that drifted before, and now have too few rows to compare."""
     if not earlier or earlier[-1]["version"] != result.version:
         return []
@@ -184,18 +189,20 @@ def _phase(result: DriftResult) -> str:
 
 def keep_result(platform: Platform, result: DriftResult, unconfirmed: Sequence[str] = ()) -> None:
     """Adds the result of a check to those of its monitor, with the drift that it left open."""
-    data = result.data() | ({"unconfirmed": list(unconfirmed)} if unconfirmed else {})
+    data: RecordedDriftCheck = {**result.data(), "unconfirmed": list(unconfirmed)}
+    if not unconfirmed:
+        del data["unconfirmed"]
     path = _path(platform, result.monitor)
     path.parent.mkdir(parents=True, exist_ok=True)
     write_whole(path, [*results(platform, result.monitor), data][-_KEPT:])
 
 
-def results(platform: Platform, monitor: str) -> list[Data]:
+def results(platform: Platform, monitor: str) -> list[RecordedDriftCheck]:
     """What the latest checks of a monitor found, the oldest first."""
     path = _path(platform, monitor)
     if not path.exists():
         return []
-    data: list[Data] = orjson.loads(path.read_bytes())
+    data: list[RecordedDriftCheck] = orjson.loads(path.read_bytes())
     return data
 
 

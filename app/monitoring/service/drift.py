@@ -29,6 +29,7 @@ from tondo.app.monitoring.policy.retraining import (
     RetrainingPolicy,
     decide,
 )
+from tondo.app.monitoring.results.drift import ColumnDrift, DriftCheck, DriftOmissions
 from tondo.app.monitoring.service.calendar_columns import calendar_columns
 from tondo.app.monitoring.service.freshness import Freshness, freshness_of
 from tondo.app.monitoring.service.indirect_texts import compare_texts, indirect_texts
@@ -59,7 +60,6 @@ from tondo.training.package.baseline import binned_values
 from tondo.training.package.columns import text_outputs
 from tondo.training.package.scoring import score_table
 
-Data = dict[str, Any]
 _NAMED = 10
 """How many drifted columns, and segments of each, a line names."""
 Window = tuple[int, int]
@@ -139,9 +139,10 @@ class DriftResult:
             named = [f"{len(named)} of the values of {named[0].partition('=')[0]}"]
         return f" ({'overall and ' if '' in segments else ''}for {_some(named)})"
 
-    def data(self) -> Data:
+    def data(self) -> DriftCheck:
         """JSON-able data, with the columns that drifted most first."""
         start, end = self.window
+        omissions: DriftOmissions = {"leftOut": list(self.left_out)} if self.left_out else {}
         return {
             "monitor": self.monitor,
             "family": self.family,
@@ -153,7 +154,7 @@ class DriftResult:
             "compared": self.evidence.compared,
             "drifted": [feature.name for feature in self.report.drifted],
             "skipped": list(self.report.skipped),
-            **({"leftOut": list(self.left_out)} if self.left_out else {}),
+            **omissions,
             "freshness": [source.data() for source in self.freshness],
             "columns": [_column(feature) for feature in self.report.features],
         }
@@ -446,7 +447,7 @@ def _is_score(name: str) -> bool:
     return name.partition("[")[0] == SCORE
 
 
-def _column(feature: FeatureDrift) -> Data:
+def _column(feature: FeatureDrift) -> ColumnDrift:
     return {
         "column": feature.feature,
         "segment": feature.segment,

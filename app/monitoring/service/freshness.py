@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tondo.app.monitoring.results.drift import SourceFreshness
 from tondo.app.times import written
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.events import events_of
@@ -27,7 +27,7 @@ class Freshness:
         """Whether the source has had no event for longer than allowed."""
         return self.newest is None
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> SourceFreshness:
         """As JSON data."""
         newest = None if self.newest is None else written(self.newest)
         return {"source": self.source, "newest": newest, "stale": self.stale}

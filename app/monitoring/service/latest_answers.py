@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import orjson
@@ -10,22 +10,22 @@ import pyarrow as pa
 
 from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.data.service.served_log import ANSWERED, request_ids
+from tondo.app.monitoring.results.served import LoggedPrediction
 from tondo.app.times import written
 from tondo.features.offline.lake import Condition
 from tondo.features.offline.upkeep import KeptLake, Span
 from tondo.serving.prediction_logs.buffer import table_name
 from tondo.training.package.answer import PREDICTION
 
-Data = dict[str, Any]
 _SHOWN = [
     *("at", "request_id", "row", "version", "entities"),
     *(PREDICTION, "degradation", "latency_us"),
 ]
 
 
-def latest_answers(lake: KeptLake, family: str, limit: int) -> list[Data]:
+def latest_answers(lake: KeptLake, family: str, limit: int) -> list[LoggedPrediction]:
     """What a family answered last, newest first."""
-    rows = list[Data]()
+    rows = list[dict[str, Any]]()
     for table in tables_of(lake, table_name(family)):
         since = Condition("at", ">=", _start(lake.spans(table, "at"), limit))
         found = lake.scan(table, columns=_SHOWN, where=[ANSWERED, since])
@@ -46,7 +46,7 @@ def _start(spans: Sequence[Span], limit: int) -> int:
     return start
 
 
-def _answer(family: str, row: Data) -> Data:
+def _answer(family: str, row: Mapping[str, Any]) -> LoggedPrediction:
     return {
         "request": row["request"],
         "at": written(row["at"]),

@@ -22,6 +22,7 @@ from tondo.app.data.service.prediction_table import tables_of
 from tondo.app.data.service.served_log import package_behind, request_ids, spine_of
 from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
+from tondo.app.monitoring.results.quality import LiveQuality, VersionQuality
 from tondo.app.runs.service.model_files import model_file, own_model
 from tondo.app.times import written
 from tondo.features.definitions.library import resolve
@@ -40,7 +41,6 @@ from tondo.training.package.answer import PREDICTION, SINGLE, Answer
 from tondo.training.scores import expected_metrics, is_calibrated
 from tondo.training.spine import label_column
 
-Data = dict[str, Any]
 _ROW, _LABEL = "__row", "__outcome"
 _OTHER = "its answers are of another kind than the labels in the model file, or its package is gone"
 
@@ -59,7 +59,7 @@ class Period:
 
 def live_quality(
     platform: Platform, family: str, period: Period, within: int, advance: Advance
-) -> Data:
+) -> LiveQuality:
     """The metrics of every version of a family on predictions with a known outcome.
 
     An outcome counts if it became known ``within`` so many µs. Raises NotFound without predictions.
@@ -176,7 +176,7 @@ def _calibration_error(platform: Platform, family: str, version: int) -> float:
 
 def _measured(
     platform: Platform, model: CanvasModel, log: pa.Table, labels: pa.ChunkedArray, period: Period
-) -> Iterator[Data]:
+) -> Iterator[VersionQuality]:
     """One row for each version and part of the period."""
     times = log.column("at").cast(pa.int64()).to_numpy()
     parts = times // period.every if period.every else np.zeros(len(times), dtype=np.int64)
@@ -186,22 +186,24 @@ def _measured(
     for version, part in sorted(set(zip(versions.tolist(), parts.tolist(), strict=True))):
         chosen, answer = (versions == version) & (parts == part), answers[version]
         labelled = pa.array(np.flatnonzero(chosen & known))
-        metrics, expected = dict[str, Any](), dict[str, Any]()
+        metrics, expected = dict[str, float | None](), dict[str, float | None]()
         if answer is not None and len(labelled):
             metrics = measure(_rows(log.take(labelled), labels.take(labelled), answer), answer)
         if answer is not None and answer.kind == "probability":
             scores = log.column(PREDICTION).filter(pa.array(chosen)).to_numpy()
             if is_calibrated(_calibration_error(platform, model.family, version), scores):
                 expected = expected_metrics(scores)
-        yield {
+        row: VersionQuality = {
             "version": version,
             "from": written(int(part * period.every if period.every else times[chosen].min())),
             "predictions": int(chosen.sum()),
             "labelled": len(labelled),
             "metrics": metrics,
             "expected": expected,
-            **({"remark": _OTHER} if answer is None else {}),
         }
+        if answer is None:
+            row["remark"] = _OTHER
+        yield row
 
 
 def _rows(log: pa.Table, labels: pa.ChunkedArray, answer: Answer) -> Outcomes:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
-from typing import Any
 
 from tondo.app.catalog.model_versions import find_version
 from tondo.app.catalog.production import held
@@ -12,21 +11,20 @@ from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import deployed_models, projects_in
 from tondo.app.installation.compose import Platform
 from tondo.app.monitoring.policy.model_health import Deployed, examine, examine_use, score
+from tondo.app.monitoring.results.quality import ModelHealth
 from tondo.app.monitoring.service.served_check import latest_check
 from tondo.app.slo.policy.service_levels import WINDOW, Counts, spent
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.offline.training_set import RECORD
 from tondo.training.gallery import ModelVersion
 
-Data = dict[str, Any]
 
-
-def model_health(platform: Platform, family: str = "") -> list[Data]:
+def model_health(platform: Platform, family: str = "") -> list[ModelHealth]:
     """The findings on the champion of a family, or of all, the worst first.
 
     Raises NotFound for a family without versions.
     """
-    now, rows = platform.clock.now(), list[Data]()
+    now, rows = platform.clock.now(), list[ModelHealth]()
     with platform.catalog() as catalog, platform.gallery() as gallery:
         stored = catalog.list("Deployment", "ModelFamily", "Project")
         resources = {each.resource.address: each.resource for each in stored}

@@ -73,7 +73,7 @@ def _due(platform: Platform, service: str, deployed_at: int) -> int:
     if attempts:
         return at + backoff(attempts - 1, _RETRY, DAY)
     last = latest_check(platform, service)
-    return (deployed_at if last is None else int(last["at"])) + DAY
+    return (deployed_at if last is None else last["at"]) + DAY
 
 
 def _attempts(platform: Platform, service: str) -> tuple[int, int]:

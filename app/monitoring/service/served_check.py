@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
-from typing import Any
 
 import numpy as np
 import orjson
@@ -17,6 +16,12 @@ from tondo.app.data.service.served_log import FamilyFilter, logged_row
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
+from tondo.app.monitoring.results.served import (
+    ConsistencyCheck,
+    PredictionRecord,
+    RecomputedFeature,
+    RecordedConsistencyCheck,
+)
 from tondo.app.times import written
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.plan import ServicePlan, ViewPlan
@@ -31,10 +36,8 @@ from tondo.features.online.rejoined import rejoined
 from tondo.features.system.progress import Advance
 from tondo.serving.prediction_logs.records import fixed_columns
 
-Data = dict[str, Any]
 
-
-def check(platform: Platform, library: Library, service: str, advance: Advance) -> Data:
+def check(platform: Platform, library: Library, service: str, advance: Advance) -> ConsistencyCheck:
     """Recomputes the logged features of a service offline and compares them.
 
     Uses the meaning of each view that the answering model was trained on. Raises NotFound if the
@@ -87,9 +90,10 @@ def _compared(
     return consistency.check_in_pieces(plan, sources, logged, partial(rejoined, lake))
 
 
-def _checked(service: str, report: consistency.ConsistencyReport, logged: int) -> Data:
-    gaps = report.gaps
-    shares = {"p50": 50, "p99": 99, "max": 100}
+def _checked(service: str, report: consistency.ConsistencyReport, logged: int) -> ConsistencyCheck:
+    def gap(percentile: int) -> float | None:
+        return float(np.percentile(report.gaps, percentile)) if len(report.gaps) else None
+
     return {
         "service": service,
         "rows": report.rows,
@@ -97,7 +101,7 @@ def _checked(service: str, report: consistency.ConsistencyReport, logged: int) -
         "values": report.values,
         "mismatches": report.mismatches,
         "differences_at_q": report.differences,
-        "gap": {n: float(np.percentile(gaps, p)) if len(gaps) else None for n, p in shares.items()},
+        "gap": {"p50": gap(50), "p99": gap(99), "max": gap(100)},
         "columns": [
             {
                 "column": c.column,
@@ -118,15 +122,20 @@ def keep_check(platform: Platform, service: str, values: int, mismatches: int) -
     """Stores the time and result of a check of a service's served values."""
     path = platform.home.checks / f"{service}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
-    write_whole(path, {"at": platform.clock.now(), "values": values, "mismatches": mismatches})
+    record: RecordedConsistencyCheck = {
+        "at": platform.clock.now(),
+        "values": values,
+        "mismatches": mismatches,
+    }
+    write_whole(path, record)
 
 
-def latest_check(platform: Platform, service: str) -> Data | None:
+def latest_check(platform: Platform, service: str) -> RecordedConsistencyCheck | None:
     """The time ``at`` of a service's last check, with its ``values`` and ``mismatches``."""
     path = platform.home.checks / f"{service}.json"
     if not path.exists():
         return None
-    last: Data = orjson.loads(path.read_bytes())
+    last: RecordedConsistencyCheck = orjson.loads(path.read_bytes())
     return last
 
 
@@ -156,7 +165,7 @@ def record_of(
     *,
     has_recomputed: bool = False,
     is_visible: FamilyFilter | None = None,
-) -> Data:
+) -> PredictionRecord:
     """Who answered a request, how well, and from which features.
 
     ``has_recomputed`` adds to each feature its value ``recomputed`` from the history of events, and
@@ -184,14 +193,14 @@ def record_of(
                 "value": row[name][0].as_py(),
                 "state": state,
                 "substitute": substitute,
-                **again.get(name, {}),
+                **again.get(name, RecomputedFeature()),
             }
             for name, state, substitute in states
         ],
     }
 
 
-def _recomputed(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Data]:
+def _recomputed(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, RecomputedFeature]:
     """The value of each feature from exactly the events that the request could see."""
     version = row["family"][0].as_py(), row["version"][0].as_py()
     with platform.gallery() as gallery:
@@ -208,7 +217,7 @@ def _recomputed(platform: Platform, lake: Lake, row: pa.Table) -> dict[str, Data
     )
     events = {view.role: _events(lake, view, logged) for view in plan.views}
     then = consistency.recomputed(plan, events, logged, partial(rejoined, lake))
-    features = {}
+    features: dict[str, RecomputedFeature] = {}
     for output in plan.outputs:
         compared = consistency.compare(output.column, logged, then.column(output.column))
         same = compared.mismatches == 0 if compared.rows else None
