@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from tondo.app.client.session import here, platform
-from tondo.app.terminal.output import Output, OutputOption, brief, note, say, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, brief, note, say, show_list
+
+if TYPE_CHECKING:
+    from tondo.app.diagnostics.results.status import LogEntry
 
 
 def logs(
@@ -31,7 +34,7 @@ def logs(
     rows = installation.logs(request, since)
     if isinstance(installation, Store) and platform().cluster() is None:
         note("The platform is down, so the logs of its processes were not read.")
-    columns = {
+    columns: Columns[LogEntry] = {
         "TIME": lambda row: brief(row["at"]),
         "LEVEL": lambda row: row["level"],
         "SOURCE": lambda row: row["source"],
@@ -55,7 +58,7 @@ def _details(about: Mapping[str, Any]) -> str:
     return "\n".join([*texts, str(about["error"]).strip()])
 
 
-def _text(row: Mapping[str, Any]) -> str:
+def _text(row: LogEntry) -> str:
     """The message, with the last line of an error."""
     error = str(row["about"].get("error", "")).strip().splitlines()
     return ": ".join([row["text"], *error[-1:]])

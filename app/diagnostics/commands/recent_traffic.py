@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from tondo.app.diagnostics.results.overview import ModelTraffic
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,13 +37,13 @@ class RecentTraffic:
         return None
 
 
-def between(before: Mapping[str, Any] | None, now: Mapping[str, Any] | None) -> RecentTraffic:
+def between(before: ModelTraffic | None, now: ModelTraffic | None) -> RecentTraffic:
     """The difference of two counts. A replica that has ended takes its counts away."""
-    old, new = before or {}, now or {}
-    failed, degraded = (
-        max(new.get(name, 0) - old.get(name, 0), 0) for name in ("failed", "degraded")
-    )
+    empty: ModelTraffic = {"failed": 0, "degraded": 0, "latencies": {}}
+    old, new = before or empty, now or empty
+    failed = max(new["failed"] - old["failed"], 0)
+    degraded = max(new["degraded"] - old["degraded"], 0)
     # The keys are texts if they came as JSON.
-    latencies = Counter({int(k): n for k, n in new.get("latencies", {}).items()})
-    latencies.subtract({int(k): n for k, n in old.get("latencies", {}).items()})
+    latencies = Counter({int(k): n for k, n in new["latencies"].items()})
+    latencies.subtract({int(k): n for k, n in old["latencies"].items()})
     return RecentTraffic(failed, degraded, +latencies)

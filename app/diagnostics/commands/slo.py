@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Annotated, Any
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import here
 from tondo.app.terminal.output import Output, OutputOption, note, show_list
 
-Row = Mapping[str, Any]
+if TYPE_CHECKING:
+    from tondo.app.diagnostics.results.overview import DeploymentSlo
+    from tondo.app.slo.results import SloPeriod
 
 
 def slo(
@@ -19,7 +21,7 @@ def slo(
 ) -> None:
     """Show what each deployment promises, what was measured, and the error budget left."""
     rows = here().slo(project)
-    columns: dict[str, Callable[[Row], Any]] = {
+    columns: dict[str, Callable[[DeploymentSlo], object]] = {
         "DEPLOYMENT": lambda row: row["deployment"],
         "TIER": lambda row: row["tier"],
         "PROMISED": lambda row: _share(row["promised"]["availability"]),
@@ -41,7 +43,7 @@ def slo(
             note(line)
 
 
-def _notes(rows: Sequence[Row]) -> Iterator[str]:
+def _notes(rows: Sequence[DeploymentSlo]) -> Iterator[str]:
     """Explains the figures that were not measured."""
     if _has_downtime(rows):
         yield (
@@ -52,12 +54,12 @@ def _notes(rows: Sequence[Row]) -> Iterator[str]:
         yield f"No requests have been counted for {_seconds(unobserved)}. Run: tondo status"
 
 
-def _has_downtime(rows: Sequence[Row]) -> bool:
+def _has_downtime(rows: Sequence[DeploymentSlo]) -> bool:
     """Servers of earlier releases report neither downtime nor unobserved time."""
     return any(row["month"].get("downSeconds") for row in rows)
 
 
-def _availability(period: Row) -> str | None:
+def _availability(period: SloPeriod) -> str | None:
     return "unknown" if period.get("unobservedSeconds") else _share(period["availability"])
 
 
@@ -65,7 +67,7 @@ def _seconds(seconds: float) -> str | None:
     return f"{seconds:,.{2 if seconds < 10 else 0}f} s" if seconds else None
 
 
-def _left(row: Row) -> str:
+def _left(row: DeploymentSlo) -> str:
     """The rest of the error budget, unless a few failures among few requests say nothing."""
     left = row["budgetLeft"]
     if left is None and row["month"].get("downSeconds"):

@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import typer
 
 from tondo.app.client.next_hint import show_next
 from tondo.app.client.session import here
-from tondo.app.terminal.output import Output, OutputOption, fields, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, show_list
+
+if TYPE_CHECKING:
+    from tondo.app.diagnostics.results.status import DoctorFinding, ProcessStatus
 
 
 def status(output: OutputOption = Output.table) -> None:
     """Show what should run, what runs, and why they differ."""
     rows = here().status()
-    columns = fields("process", "desired", "running", "why")
+    columns: Columns[ProcessStatus] = {
+        "PROCESS": lambda row: row["process"],
+        "DESIRED": lambda row: row["desired"],
+        "RUNNING": lambda row: row["running"],
+        "WHY": lambda row: row["why"],
+    }
     show_list(rows, columns, output, none="The platform is down. Start it: tondo up")
     show_next()
 
@@ -20,7 +30,12 @@ def status(output: OutputOption = Output.table) -> None:
 def doctor(output: OutputOption = Output.table) -> None:
     """Check the installation and suggest fixes."""
     rows = here().doctor()
-    columns = fields("check", "state", "found", "hint")
+    columns: Columns[DoctorFinding] = {
+        "CHECK": lambda row: row["check"],
+        "STATE": lambda row: row["state"],
+        "FOUND": lambda row: row["found"],
+        "HINT": lambda row: row["hint"],
+    }
     show_list(rows, columns, output, none="Nothing was checked.")
     if any(row["state"] == "broken" for row in rows):
         raise typer.Exit(1)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING
 
 from rich import box
 from rich.console import Console, Group, RenderableType
@@ -15,12 +15,19 @@ from tondo.app.deployments.policy.serving_health import with_unhealthy
 from tondo.app.diagnostics.commands.recent_traffic import between
 from tondo.app.terminal.output import brief, counted
 
-Data = Mapping[str, Any]
+if TYPE_CHECKING:
+    from tondo.app.diagnostics.results.overview import (
+        AttentionItem,
+        DeploymentOverview,
+        PlatformOverview,
+    )
+    from tondo.app.streams.results import StreamedSource
+
 _WIDE = 1_000
 """Without a terminal nothing is cut off."""
 
 
-def plain(before: Data, now: Data) -> str:
+def plain(before: PlatformOverview, now: PlatformOverview) -> str:
     """The page as text without colours, for files and pipes."""
     console = Console(width=_WIDE, color_system=None, force_terminal=False)
     with console.capture() as captured:
@@ -28,7 +35,7 @@ def plain(before: Data, now: Data) -> str:
     return "\n".join(line.rstrip() for line in captured.get().splitlines())
 
 
-def drawn(before: Data, now: Data) -> RenderableType:
+def drawn(before: PlatformOverview, now: PlatformOverview) -> RenderableType:
     """The page. Rates and latencies are of the time between the two looks."""
     parts = [_needed(with_unhealthy(now["needed"], now["deployments"])), Text()]
     if now["deployments"]:
@@ -40,11 +47,11 @@ def drawn(before: Data, now: Data) -> RenderableType:
     return Group(Text(brief(now["at"]), style="dim"), *parts)
 
 
-def _needed(rows: Sequence[Data]) -> RenderableType:
+def _needed(rows: Sequence[AttentionItem]) -> RenderableType:
     if not rows:
         return Text("All is well", style="bold green")
     text = Text(f"{counted(len(rows), 'thing')} to look at", style="bold red")
-    alike: dict[tuple[str, str], list[Data]] = {}
+    alike: dict[tuple[str, str], list[AttentionItem]] = {}
     for row in rows:
         alike.setdefault((row["text"], row["hint"]), []).append(row)
     for row, *others in alike.values():
@@ -59,7 +66,7 @@ def _needed(rows: Sequence[Data]) -> RenderableType:
     return text
 
 
-def _tiers(rows: Sequence[Data]) -> Table:
+def _tiers(rows: Sequence[DeploymentOverview]) -> Table:
     table = _table("TIER", "DEPLOYMENTS", "PROMISED", "LEAST BUDGET LEFT")
     for tier in sorted({row["tier"] for row in rows}):
         mine = [row for row in rows if row["tier"] == tier]
@@ -75,7 +82,7 @@ def _budget(left: Sequence[float]) -> Text:
     return Text(f"{min(left):.0%}", style="" if min(left) > 0.25 else "red")
 
 
-def _deployments(before: Data, now: Data) -> Table:
+def _deployments(before: PlatformOverview, now: PlatformOverview) -> Table:
     """The busiest first."""
     table = _table("DEPLOYMENT", "REQ/S", "P50 MS", "P99 MS", "FAILED", "DEGRADED", "BUDGET")
     # Replicas know nothing of the requests that did not reach them.
@@ -99,7 +106,7 @@ def _deployments(before: Data, now: Data) -> Table:
     return table
 
 
-def _streams(rows: Sequence[Data]) -> Table:
+def _streams(rows: Sequence[StreamedSource]) -> Table:
     table = _table("STREAM", "BEHIND", "LAG S", "QUARANTINED", "PROBLEM")
     each = ((row["source"], part) for row in rows for part in row["partitions"])
     for source, part in each:
@@ -122,7 +129,7 @@ def _table(first: str, *others: str) -> Table:
     return table
 
 
-def _moment(home: Data) -> datetime:
+def _moment(home: PlatformOverview) -> datetime:
     return datetime.fromisoformat(home["at"])
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.diagnostics.results.status import DoctorFinding, LogEntry, NextStep, ProcessStatus
 from tondo.app.diagnostics.service.doctor import examine
 from tondo.app.diagnostics.service.logs import logs
 from tondo.app.diagnostics.service.next_step import next_command
@@ -11,18 +12,17 @@ from tondo.app.diagnostics.service.status import status as processes
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data
 from tondo.app.times import read_duration
 
 
 @operation("GET", "/status", Role.VIEWER, Scope.CHOSEN)
-def status(platform: Platform, who: Identity) -> list[Data]:
+def status(platform: Platform, who: Identity) -> list[ProcessStatus]:
     """What should run, what runs, and why they differ; members get their projects' part."""
     return [row.data() for row in visible_rows(platform, who, processes(platform))]
 
 
 @operation("GET", "/findings", Role.VIEWER, Scope.CHOSEN)
-def doctor(platform: Platform, who: Identity) -> list[Data]:
+def doctor(platform: Platform, who: Identity) -> list[DoctorFinding]:
     """Checks the installation and suggests fixes; for members, what their projects depend on."""
     if who.may(Role.OPERATOR, EVERYWHERE):
         return [finding.data() for finding in examine(platform)]
@@ -35,7 +35,7 @@ def doctor(platform: Platform, who: Identity) -> list[Data]:
 
 
 @operation("GET", "/next", Role.VIEWER, Scope.CHOSEN)
-def next_step(platform: Platform, who: Identity) -> Data:
+def next_step(platform: Platform, who: Identity) -> NextStep:
     """The next command on the way from data to a prediction; empty if there is none."""
     return {"command": next_command(platform, who) or ""}
 
@@ -43,7 +43,7 @@ def next_step(platform: Platform, who: Identity) -> Data:
 @operation("GET", "/logs", Role.VIEWER, Scope.CHOSEN)
 def read_logs(
     platform: Platform, who: Identity, request: str = "", since: str = "1d"
-) -> list[Data]:
+) -> list[LogEntry]:
     """What all processes have logged, the oldest first, or all that is known of a request.
 
     Members get only the lines about their projects' models, feature services and streams.

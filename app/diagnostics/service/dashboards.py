@@ -6,7 +6,7 @@ import shutil
 from collections.abc import Iterator, Mapping
 from itertools import count
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 from urllib.parse import urlsplit
 
 import orjson
@@ -15,7 +15,6 @@ import yaml
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import CONFIGS
 
-Data = dict[str, Any]
 _FILES = CONFIGS / "monitoring"
 _PREFIX = "ray_"
 _RULES = "tondo.rules.yaml"
@@ -23,6 +22,14 @@ _SOURCE = {"type": "prometheus", "uid": "${prometheus}"}
 _WIDTH, _HEIGHT = 8, 7
 """The size of a panel; a dashboard is 24 wide."""
 _GRAFANA_PORT = 3000
+
+
+class MetricDescription(TypedDict):
+    """An entry of ``metrics.yaml``: the labels to group by, the unit and the title."""
+
+    by: list[str]
+    unit: str
+    says: str
 
 
 def export(platform: Platform, folder: Path) -> list[Path]:
@@ -36,13 +43,15 @@ def export(platform: Platform, folder: Path) -> list[Path]:
     return [prometheus, rules, dashboard, *_export_grafana(platform, folder.resolve())]
 
 
-def known_metrics() -> Mapping[str, Mapping[str, Data]]:
+def known_metrics() -> Mapping[str, Mapping[str, MetricDescription]]:
     """Every metric by group and name: its labels (``by``), unit and meaning."""
-    groups: Mapping[str, Mapping[str, Data]] = yaml.safe_load((_FILES / "metrics.yaml").read_text())
+    groups: Mapping[str, Mapping[str, MetricDescription]] = yaml.safe_load(
+        (_FILES / "metrics.yaml").read_text()
+    )
     return groups
 
 
-def _scraping(platform: Platform) -> Data:
+def _scraping(platform: Platform) -> dict[str, Any]:
     """Ray lists all nodes in a file, which Prometheus follows."""
     settings = platform.settings
     nodes = platform.ray_folder / "prom_metrics_service_discovery.json"
@@ -57,7 +66,7 @@ def _scraping(platform: Platform) -> Data:
     }
 
 
-def _dashboard(groups: Mapping[str, Mapping[str, Data]]) -> Data:
+def _dashboard(groups: Mapping[str, Mapping[str, MetricDescription]]) -> dict[str, Any]:
     source = {"name": "prometheus", "type": "datasource", "query": "prometheus"}
     return {
         "uid": "tondo",
@@ -72,7 +81,7 @@ def _dashboard(groups: Mapping[str, Mapping[str, Data]]) -> Data:
     }
 
 
-def _panels(groups: Mapping[str, Mapping[str, Data]]) -> Iterator[Data]:
+def _panels(groups: Mapping[str, Mapping[str, MetricDescription]]) -> Iterator[dict[str, Any]]:
     ids, top = count(1), 0
     for group, metrics in groups.items():
         row = {"x": 0, "y": top, "w": 24, "h": 1}

@@ -9,17 +9,17 @@ import stat
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 from shlex import quote
-from typing import Any
 from urllib.parse import urlsplit
 
 from tondo.app.access.identity_provider import keys_of
 from tondo.app.alerts.service.book import AlertBook
 from tondo.app.alerts.service.unchecked import unchecked
 from tondo.app.cluster.service.ports import free_port, holder, is_free, needed_ports
+from tondo.app.diagnostics.results.status import DoctorFinding
 from tondo.app.errors import TondoError
 from tondo.app.installation.cluster import haproxy_binary
 from tondo.app.installation.compose import Platform
@@ -45,9 +45,9 @@ class Finding:
     found: str
     hint: str = ""
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> DoctorFinding:
         """As JSON-able data."""
-        return asdict(self)
+        return {"check": self.check, "state": self.state, "found": self.found, "hint": self.hint}
 
 
 def examine(platform: Platform) -> list[Finding]:

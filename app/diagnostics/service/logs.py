@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import platform as machine
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from operator import itemgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, TypedDict
 
 import orjson
 
+from tondo.app.diagnostics.results.status import LogEntry
 from tondo.app.installation.cluster import Cluster, connect
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.app.times import written
@@ -21,14 +22,28 @@ if TYPE_CHECKING:
     from tondo.app.diagnostics.service.log_owners import LogAccess
     from tondo.app.installation.compose import Platform
 
-Data = dict[str, Any]
 _ABOUT = ("time", "level", "logger", "message", "node")
 _FILES = "worker-*.err*"
 """Ray writes the standard error of each process to a file of its own."""
 _SECONDS = 30.0
 
 
-def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Data]:
+class LogLine(TypedDict):
+    """The fields that every line of a process has, among any others; ``time`` is in UTC seconds."""
+
+    time: float
+    level: str
+    logger: str
+    message: str
+
+
+class NodeLogLine(LogLine):
+    """A line with the name of the node that logged it."""
+
+    node: str
+
+
+def logs(platform: Platform, who: Identity, request: str, since: int) -> list[LogEntry]:
     """The log lines that the caller may read since a time (UTC µs), the oldest first.
 
     With a ``request``, only what concerns the request with this id, its predictions included.
@@ -52,19 +67,18 @@ def logs(platform: Platform, who: Identity, request: str, since: int) -> list[Da
     return [row for _, row in sorted(rows, key=itemgetter(0))]
 
 
-def _has_request_id(line: Mapping[str, Any], request: str) -> bool:
+def _has_request_id(line: NodeLogLine, request: str) -> bool:
     """Whether a line has this request id, and does not just contain its text."""
     return not request or line.get("request_id") == request
 
 
-def _missing_node_warning(node: str, now: int) -> Data:
+def _missing_node_warning(node: str, now: int) -> NodeLogLine:
     """A warning that the log lines of a node are missing."""
     message = "this node did not answer, so its log lines are missing"
-    fields = {"level": "WARNING", "logger": "tondo.logs", "message": message, "node": node}
-    return {"time": now / SECOND, **fields}
+    return _warning(now / SECOND, message, node)
 
 
-def earlier_run_warnings(platform: Platform, started_at: float, since: int) -> list[Data]:
+def earlier_run_warnings(platform: Platform, started_at: float, since: int) -> list[NodeLogLine]:
     """A warning if the platform also ran after ``since`` (UTC µs) and before its start (s).
 
     Ray begins a new log folder at each start, next to those of any other cluster on the machine.
@@ -73,11 +87,20 @@ def earlier_run_warnings(platform: Platform, started_at: float, since: int) -> l
     if not any(since < period.start < started_at * SECOND for period in downtime):
         return []
     message = "the platform was started at this time, and earlier log lines are not included"
-    fields = {"level": "WARNING", "logger": "tondo.logs", "message": message, "node": ""}
-    return [{"time": started_at, **fields}]
+    return [_warning(started_at, message)]
 
 
-def _of_line(line: Mapping[str, Any]) -> Data:
+def _warning(time: float, message: str, node: str = "") -> NodeLogLine:
+    return {
+        "time": time,
+        "level": "WARNING",
+        "logger": "tondo.logs",
+        "message": message,
+        "node": node,
+    }
+
+
+def _of_line(line: NodeLogLine) -> LogEntry:
     about = {name: value for name, value in line.items() if name not in _ABOUT}
     return {
         "at": written(int(line["time"] * SECOND)),
@@ -91,7 +114,7 @@ def _of_line(line: Mapping[str, Any]) -> Data:
 
 def _predictions(
     platform: Platform, request: str, access: LogAccess
-) -> Iterator[tuple[float, Data]]:
+) -> Iterator[tuple[float, LogEntry]]:
     """The rows of a request in the prediction log."""
     # Workers that look for lines on other nodes do not need these.
     from tondo.app.data.service.served_log import rows_of_request
@@ -107,7 +130,7 @@ def _predictions(
             model, latency = f"{row['family']}:{row['version']}", row["latency_us"] / 1_000
             about = {name: row[name] for name in ("request_id", "row", "degradation")}
             about |= {name: orjson.loads(row[name]) for name in ("entities", "request")}
-            data = {
+            data: LogEntry = {
                 "at": written(at),
                 "source": "prediction log",
                 "node": "",
@@ -118,7 +141,7 @@ def _predictions(
             yield at / SECOND, data
 
 
-def lines_in(folder: Path, text: str, since: float) -> Iterator[Data]:
+def lines_in(folder: Path, text: str, since: float) -> Iterator[LogLine]:
     """The JSON lines of a folder that contain a text and were logged after ``since`` (s)."""
     encoded = orjson.dumps(text)[1:-1]
     for path in folder.glob(_FILES):
@@ -129,7 +152,7 @@ def lines_in(folder: Path, text: str, since: float) -> Iterator[Data]:
             yield from (line for line in lines if line and line["time"] >= since)
 
 
-def logged(cluster: Cluster, text: str, since: float) -> tuple[list[Data], list[str]]:
+def logged(cluster: Cluster, text: str, since: float) -> tuple[list[NodeLogLine], list[str]]:
     """The lines of all nodes, each with its ``node``, and the nodes that did not answer."""
     ray = connect(cluster)
     from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
@@ -139,7 +162,7 @@ def logged(cluster: Cluster, text: str, since: float) -> tuple[list[Data], list[
     strategies = [NodeAffinitySchedulingStrategy(node["NodeID"], soft=False) for node in nodes]
     calls = [read.options(scheduling_strategy=each).remote(text, since) for each in strategies]
     answered, _ = ray.wait(calls, num_returns=len(calls), timeout=_SECONDS)
-    lines, silent = list[Data](), list[str]()
+    lines, silent = list[NodeLogLine](), list[str]()
     for node, call in zip(nodes, calls, strict=True):
         if call in answered:
             with suppress(ray.exceptions.RayError):  # the node has gone meanwhile
@@ -149,7 +172,7 @@ def logged(cluster: Cluster, text: str, since: float) -> tuple[list[Data], list[
     return lines, silent
 
 
-def _here(text: str, since: float) -> list[Data]:
+def _here(text: str, since: float) -> list[NodeLogLine]:
     """The lines of the node that this runs on."""
     import ray
 
@@ -158,7 +181,7 @@ def _here(text: str, since: float) -> list[Data]:
     return [{**line, "node": machine.node()} for line in lines_in(folder, text, since)]
 
 
-def _read(line: bytes) -> Data | None:
+def _read(line: bytes) -> LogLine | None:
     """A line that a process of the platform has logged, or None."""
     try:
         data = orjson.loads(line)

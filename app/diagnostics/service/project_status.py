@@ -9,12 +9,12 @@ from dataclasses import replace
 from tondo.app.access.hints import ASK_OPERATOR, hint_for
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.ownership import projects_by_subject
+from tondo.app.diagnostics.results.overview import AttentionItem
 from tondo.app.diagnostics.service.doctor import BROKEN, NOTICE, OK, Finding
 from tondo.app.diagnostics.service.status import DOWN, JOBS, UP, Row
 from tondo.app.errors import TondoError
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.ray_jobs import open_jobs
-from tondo.app.operations.permissions import Data
 from tondo.app.operations.subjects import families_in, home_of
 from tondo.app.runs.service.request import job_of
 
@@ -38,7 +38,7 @@ def visible_rows(platform: Platform, who: Identity, rows: Sequence[Row]) -> list
     return shown
 
 
-def findings(rows: Sequence[Row], problems: Sequence[Data]) -> Iterator[Finding]:
+def findings(rows: Sequence[Row], problems: Sequence[AttentionItem]) -> Iterator[Finding]:
     """A finding for each row of the status, and for each problem that needs attention."""
     for row in rows:
         state, summary = _state(row), f"desired: {row.desired}, running: {row.running}"

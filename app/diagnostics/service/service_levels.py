@@ -21,19 +21,21 @@ from tondo.app.deployments.policy.serving_health import (
     HealthSignals,
     why_unserved,
 )
+from tondo.app.diagnostics.results.overview import DeploymentSlo, ModelTraffic
 from tondo.app.errors import TondoError, Unavailable
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
+from tondo.app.monitoring.results.drift import SourceFreshness
 from tondo.app.monitoring.service.freshness import Freshness, freshness_of
 from tondo.app.slo.policy.downtime import Downtime
 from tondo.app.slo.policy.service_levels import RECENT, WINDOW, Counts, Period
+from tondo.app.slo.results import ServiceLevels, SloPeriod
 from tondo.app.slo.service.ledger import LevelLedger
 from tondo.features.definitions.library import Library, resolve
 from tondo.features.definitions.sources import Source
 from tondo.features.durations import MINUTE, SECOND, duration
 from tondo.features.offline.lake import Lake
 
-Data = dict[str, Any]
 _SECONDS = 10.0
 _NONE = Counts()
 _STALE = MINUTE
@@ -56,7 +58,7 @@ class ModelLevels(NamedTuple):
         used = self.month.spent(self.promised.slo.availability)
         return None if used is None else max(1 - used, 0.0)
 
-    def data(self) -> Data:
+    def data(self) -> ServiceLevels:
         """As people read it."""
         slo = self.promised.slo
         return {
@@ -74,7 +76,8 @@ class ModelLevels(NamedTuple):
             "hour": _counts(self.hour),
             "budgetLeft": self.budget_left,
             "burnRate": self.hour.spent(slo.availability),
-            **self.health._asdict(),
+            "state": self.health.state,
+            "problem": self.health.problem,
         }
 
 
@@ -172,7 +175,7 @@ def _started_at(platform: Platform) -> int:
 
 def service_levels(
     platform: Platform, project: str = "", *, has_freshness: bool = True
-) -> list[Data]:
+) -> list[DeploymentSlo]:
     """What the project of each deployment promises, and what was measured.
 
     Looking for the newest events of its sources can be left out. Raises NotFound if there is no
@@ -183,7 +186,7 @@ def service_levels(
         return [{**model.data(), "freshness": []} for model in models]
     with platform.catalog() as catalog:
         services = services_of(catalog.resources("ModelFamily"))
-    sources, rows = _Sources(platform, platform.clock.now()), list[Data]()
+    sources, rows = _Sources(platform, platform.clock.now()), list[DeploymentSlo]()
     for model in models:
         service = services.get(model.deployment.spec.get("family", ""))  # a chain has none
         freshness = sources.of(service, model.promised.slo.freshness) if service else []
@@ -191,7 +194,7 @@ def service_levels(
     return rows
 
 
-def _counts(period: Period) -> Data:
+def _counts(period: Period) -> SloPeriod:
     counts = period.counts
     return {
         "requests": counts.requests,
@@ -214,7 +217,7 @@ class _Sources:
     now: int
     _known: dict[tuple[str, int], Freshness] = field(default_factory=dict)
 
-    def of(self, service: str, allowed: int) -> list[Data]:
+    def of(self, service: str, allowed: int) -> list[SourceFreshness]:
         """The sources that a service reads, and whether each had an event in the allowed time."""
         try:
             views = resolve(self._library, service).views
@@ -245,7 +248,7 @@ class _Sources:
         return frozenset(self._lake.tables())
 
 
-def traffic(platform: Platform) -> dict[str, dict[str, Any]]:
+def traffic(platform: Platform) -> dict[str, ModelTraffic]:
     """The counts of each model since the start of the replicas; none if these do not answer.
 
     ``latencies`` has the number of answers by the longest latency (µs) in their bucket.
@@ -263,7 +266,7 @@ def traffic(platform: Platform) -> dict[str, dict[str, Any]]:
     return added_up(replicas)
 
 
-def added_up(replicas: Iterable[Mapping[str, Any]]) -> dict[str, dict[str, Any]]:
+def added_up(replicas: Iterable[Mapping[str, Any]]) -> dict[str, ModelTraffic]:
     """The counts of several replicas as those of one."""
     counts = defaultdict[str, Counter[str]](Counter)
     latencies = defaultdict[str, Counter[int]](Counter)
@@ -272,7 +275,11 @@ def added_up(replicas: Iterable[Mapping[str, Any]]) -> dict[str, dict[str, Any]]
             counts[model].update(failed=failed, degraded=degraded)
             latencies[model].update(buckets)
     return {
-        model: {**counts[model], "latencies": {longest(b): n for b, n in sorted(buckets.items())}}
+        model: {
+            "failed": counts[model]["failed"],
+            "degraded": counts[model]["degraded"],
+            "latencies": {longest(b): n for b, n in sorted(buckets.items())},
+        }
         for model, buckets in latencies.items()
     }
 

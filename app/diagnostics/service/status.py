@@ -13,12 +13,14 @@ from tondo.app.catalog.resources import Stored
 from tondo.app.catalog.served_models import deployed_models, services_of
 from tondo.app.cluster.service.processes import memory_of, processes_of
 from tondo.app.deployments.policy.serving_health import why_unserved
+from tondo.app.diagnostics.results.status import ProcessStatus
 from tondo.app.diagnostics.service.next_step import views_to_materialize
 from tondo.app.errors import DamagedData
 from tondo.app.installation.cluster import NAMESPACE, Cluster, connect, read_cluster
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.other_nodes import without_home
 from tondo.app.installation.services import Service, running_services, started_services
+from tondo.app.streams.results import StreamWorkerHealth
 from tondo.features.definitions.library import Library
 from tondo.serving.arms.split import CURRENT
 from tondo.serving.capacity.dedicated_replicas import Own
@@ -49,9 +51,14 @@ class Row:
     why: str = ""
     subject: str = field(default="", compare=False)
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> ProcessStatus:
         """As JSON-able data."""
-        return {name: getattr(self, name) for name in ("process", "desired", "running", "why")}
+        return {
+            "process": self.process,
+            "desired": self.desired,
+            "running": self.running,
+            "why": self.why,
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +72,7 @@ class Live:
     """
 
     actors: Mapping[str, str]
-    streams: Mapping[str, Mapping[str, Any]]
+    streams: Mapping[str, StreamWorkerHealth]
     control: Mapping[str, Any]
     serving: Mapping[int, tuple[str, int | None]]
     jobs: tuple[str, ...]
@@ -264,7 +271,7 @@ def _actors(platform: Platform, library: Library, live: Live) -> list[Row]:
     return rows
 
 
-def _partition(health: Mapping[str, Any] | None) -> str:
+def _partition(health: StreamWorkerHealth | None) -> str:
     """The health of a stream worker as one line."""
     if health is None:
         return ""
@@ -284,13 +291,14 @@ def _partition(health: Mapping[str, Any] | None) -> str:
     return "; ".join(parts)
 
 
-def _message_counts(health: Mapping[str, Any]) -> str:
+def _message_counts(health: StreamWorkerHealth) -> str:
     topic = health["topic"]
     text = (
         f"{topic['messages']:,} messages = {topic['events']:,} events + {topic['tombstones']:,} "
         f"tombstones + {topic['dead_letters']:,} dead letters"
     )
-    others = [f"{topic[name]:,} {name}" for name in ("replayed", "unread") if topic[name]]
+    counts = {"replayed": topic["replayed"], "unread": topic["unread"]}
+    others = [f"{count:,} {name}" for name, count in counts.items() if count]
     others += [f"{count:,} without {name}" for name, count in topic["missing"].items()]
     if health["rejected_after_copy"]:
         others.append(f"{health['rejected_after_copy']:,} rejected later, see its dead letters")
