@@ -13,6 +13,13 @@ from tondo.app.catalog.chains import chains_in
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import DeploymentSpec
 from tondo.app.data.service.online import old_data_in
+from tondo.app.deployments.results import (
+    PredictionExample,
+    PredictionExplanation,
+    RolloutOutcomes,
+    RolloutStatus,
+    UndoneRollout,
+)
 from tondo.app.deployments.service.examples import example_of, predict_command
 from tondo.app.deployments.service.explaining import explain
 from tondo.app.deployments.service.rollouts import check_outcomes, order, rollout_of
@@ -20,7 +27,6 @@ from tondo.app.installation.compose import Platform
 from tondo.app.installation.http import ask_service
 from tondo.app.operations.declaring import Scope, operation
 from tondo.app.operations.permissions import (
-    Data,
     check_alias_owner,
     hidden_as,
     of_caller,
@@ -29,6 +35,7 @@ from tondo.app.operations.permissions import (
 )
 from tondo.app.operations.subjects import homes_in
 from tondo.features.system.progress import Advance
+from tondo.serving.results import PredictionResponse
 
 
 class Order(BaseModel):
@@ -47,7 +54,7 @@ class Question(BaseModel):
 
 
 @operation("GET", "/rollouts/{deployment}", Role.VIEWER)
-def rollout(platform: Platform, who: Identity, deployment: str) -> Data:
+def rollout(platform: Platform, who: Identity, deployment: str) -> RolloutStatus:
     """The stages of a rollout, and what the latest one has found."""
     state = rollout_of(platform, deployment)
     project = homes_in(platform)(f"Deployment/{deployment}")
@@ -55,7 +62,9 @@ def rollout(platform: Platform, who: Identity, deployment: str) -> Data:
 
 
 @operation("POST", "/rollouts/{deployment}", Role.OWNER)
-def order_rollout(platform: Platform, who: Identity, deployment: str, request: Order) -> Data:
+def order_rollout(
+    platform: Platform, who: Identity, deployment: str, request: Order
+) -> RolloutStatus | UndoneRollout:
     """Pauses, resumes, promotes, aborts or undoes a rollout."""
     with platform.catalog() as catalog:
         spec = catalog.get("Deployment", deployment).resource.spec
@@ -65,14 +74,16 @@ def order_rollout(platform: Platform, who: Identity, deployment: str, request: O
 
 
 @operation("POST", "/rollouts/{deployment}/outcomes", Role.OWNER)
-def check_rollout(platform: Platform, deployment: str, advance: Advance) -> Data:
+def check_rollout(platform: Platform, deployment: str, advance: Advance) -> RolloutOutcomes:
     """Compares how the answers in a stage turned out, and takes back a version that is worse."""
     advance("compare outcomes", 0, 1)
     return check_outcomes(platform, deployment)
 
 
 @operation("GET", "/explanation", Role.VIEWER, Scope.CHOSEN)
-def explain_prediction(platform: Platform, who: Identity, request: str, of: str = "") -> Data:
+def explain_prediction(
+    platform: Platform, who: Identity, request: str, of: str = ""
+) -> PredictionExplanation:
     """What each feature contributed to the prediction with this ``request_id``."""
     return explain(platform, request, of, visible_families(platform, who))
 
@@ -80,7 +91,7 @@ def explain_prediction(platform: Platform, who: Identity, request: str, of: str 
 @operation("POST", "/served/{model}/predictions", Role.VIEWER, Scope.CHOSEN, changes=False)
 def predict(
     platform: Platform, who: Identity, model: str, request: Question, explain: bool = False
-) -> Data:
+) -> PredictionResponse:
     """Sends one request to the prediction service."""
     name = of_caller(platform, who).model_called(model)
     with platform.catalog() as catalog:
@@ -91,7 +102,8 @@ def predict(
         with hidden_as(who, "Model", model):
             seen(who, platform, {"kind": "Chain", "name": chain.name})
     path = f"/v1/models/{quote(name)}/predict{'?explain=1' if explain else ''}"
-    return dict(ask_service(platform, path, request.model_dump()))
+    response: PredictionResponse = ask_service(platform, path, request.model_dump())
+    return response
 
 
 def _served(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
@@ -104,13 +116,18 @@ def _served(platform: Platform, who: Identity, model: str) -> DeploymentSpec:
 
 
 @operation("GET", "/served/{model}/example", Role.VIEWER, Scope.CHOSEN)
-def example(platform: Platform, who: Identity, model: str) -> Data:
+def example(platform: Platform, who: Identity, model: str) -> PredictionExample:
     """A request to a served model, with keys and fields from its training set."""
     spec = _served(platform, who, model)
     with platform.gallery() as gallery:
         version = gallery.get(spec.family, spec.reference)
         request = example_of(platform, version, spec.part)
-    command = predict_command(spec.served_as, request)
-    about = {"model": spec.served_as, "version": version.name, "predict": command}
-    remarks = old_data_in(platform, version.service) if version.service else []
-    return {**about, "request": request, **({"remarks": remarks} if remarks else {})}
+    result: PredictionExample = {
+        "model": spec.served_as,
+        "version": version.name,
+        "predict": predict_command(spec.served_as, request),
+        "request": request,
+    }
+    if version.service and (remarks := old_data_in(platform, version.service)):
+        result["remarks"] = remarks
+    return result

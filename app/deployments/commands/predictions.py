@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import orjson
 import typer
@@ -11,6 +10,9 @@ import typer
 from tondo.app.client.session import here
 from tondo.app.errors import Usage
 from tondo.app.terminal.output import Output, OutputOption, aligned, as_json, brief, note, show_one
+
+if TYPE_CHECKING:
+    from tondo.app.deployments.results import PredictionExplanation
 
 _WIDEST = 60
 
@@ -61,7 +63,7 @@ def explain(
     show_one(explanation, output, lambda: _explained(explanation))
 
 
-def _explained(explanation: Mapping[str, Any]) -> str:
+def _explained(explanation: PredictionExplanation) -> str:
     """The score, then a line for each feature, the most important first."""
     name = f"{explanation['answer']} {explanation['part']}".strip()
     unit = f" ({explanation['unit']} {explanation['total']:+.4f})" if explanation["unit"] else ""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Annotated, Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import typer
 
@@ -11,10 +11,14 @@ from tondo.app.client.session import here
 from tondo.app.errors import usage
 from tondo.app.terminal.output import Output, OutputOption, aligned, brief, say, show_one
 
+if TYPE_CHECKING:
+    from tondo.app.deployments.results import RolloutStage, RolloutStatus
+
 app = typer.Typer(help="Watch and control how new versions take over.", no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(metavar="DEPLOYMENT", help="The name of a deployment.")]
 Reason = Annotated[str, typer.Option(help="The reason, for the record.")]
+_Order = Literal["pause", "resume", "promote", "abort"]
 
 
 @app.command()
@@ -24,7 +28,7 @@ def status(name: Name, output: OutputOption = Output.table) -> None:
     show_one(data, output, lambda: _text(data))
 
 
-def _ordering(order: str) -> Callable[..., None]:
+def _ordering(order: _Order) -> Callable[..., None]:
     def give(name: Name, reason: Reason = "") -> None:
         with usage():
             done = here().rollout(name, order, reason=reason)
@@ -33,12 +37,13 @@ def _ordering(order: str) -> Callable[..., None]:
     return give
 
 
-for order, meaning in {
+_ORDERS: dict[_Order, str] = {
     "pause": "Keep the share of the new version as it is.",
     "resume": "Continue a paused rollout, or retry one that was rolled back.",
     "promote": "Give the new version all traffic now, or start despite a spent error budget.",
     "abort": "Roll the new version back.",
-}.items():
+}
+for order, meaning in _ORDERS.items():
     app.command(order, help=meaning)(_ordering(order))
 
 
@@ -62,18 +67,18 @@ def check(name: Name, output: OutputOption = Output.table) -> None:
     show_one(found, output, lambda: text)
 
 
-def _text(data: Mapping[str, Any]) -> str:
+def _text(data: RolloutStatus) -> str:
     lines = [f"{data['deployment']}: {data['phase'] or 'no status yet'}: {data['message']}"]
     lines += [f"Hint: {data['hint']}"] if data["hint"] else []
     if data["stages"]:
         rows = [[_share(s), s["for"], brief(s["since"]), brief(s["until"])] for s in data["stages"]]
         lines += ["", *aligned([["STAGE", "FOR", "SINCE", "UNTIL"], *rows])]
     if data["counts"]:
-        names = ("requests", "failed", "degraded", "late")
+        names: Final = ("requests", "failed", "degraded", "late")
         rows = [[arm, *(f"{c[name]:,}" for name in names)] for arm, c in data["counts"].items()]
         lines += ["", *aligned([["VERSION", *map(str.upper, names)], *rows])]
     return "\n".join(lines)
 
 
-def _share(stage: Mapping[str, Any]) -> str:
+def _share(stage: RolloutStage) -> str:
     return f"{stage['percent']:g}%" if stage["percent"] else stage["arm"]

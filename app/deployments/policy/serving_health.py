@@ -4,22 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, NamedTuple
+from typing import NamedTuple
 
 from tondo.app.catalog.deployment_status import STEADY, progress_of
 from tondo.app.catalog.platform_parts import FRONT_DOOR, ONLINE_STORE, PREDICTORS
 from tondo.app.catalog.resources import Status
+from tondo.app.diagnostics.results.overview import AttentionItem
 from tondo.app.slo.policy.service_levels import Counts
+from tondo.app.slo.results import HealthState, ServiceLevels
 from tondo.features.durations import MINUTE
 
-Data = Mapping[str, Any]
 UNSERVED = "nothing is served"
 
 
 class Health(NamedTuple):
     """The state of a deployment, and the reason unless it is ``ok``."""
 
-    state: Literal["ok", "failing", "at risk", "down", "unknown"] = "ok"
+    state: HealthState = "ok"
     problem: str = ""
 
 
@@ -75,14 +76,16 @@ def why_unserved(status: Status) -> str:
     return f"{UNSERVED}: {why or 'the control loop has not processed it yet'}"
 
 
-def with_unhealthy(needed: Sequence[Data], levels: Iterable[Data]) -> list[Data]:
+def with_unhealthy(
+    needed: Sequence[AttentionItem], levels: Iterable[ServiceLevels]
+) -> list[AttentionItem]:
     """What needs attention, plus the unhealthy deployments that it does not account for yet.
 
     ``levels`` are the rows of ``tondo slo``. A problem of the whole platform is listed once, for
     readers who would otherwise see nothing of it.
     """
     named = {(row["kind"], row["name"]) for row in needed}
-    extra: dict[tuple[str, str], Data] = {}
+    extra: dict[tuple[str, str], AttentionItem] = {}
     for row in levels:
         kind, name = row.get("kind", "Deployment"), row["deployment"]
         state = row.get("state", "ok")  # servers of earlier releases send neither
@@ -96,6 +99,12 @@ def with_unhealthy(needed: Sequence[Data], levels: Iterable[Data]) -> list[Data]
             continue
         else:
             kind, name, hint = "Platform", "serving", "Run: tondo status"
-        details = {"text": row["problem"], "hint": hint, "since": None}
-        extra.setdefault((kind, name), {"kind": kind, "name": name, **details})
+        item: AttentionItem = {
+            "kind": kind,
+            "name": name,
+            "text": row["problem"],
+            "hint": hint,
+            "since": None,
+        }
+        extra.setdefault((kind, name), item)
     return [*needed, *extra.values()]

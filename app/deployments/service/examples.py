@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
 from typing import Any
 
 import orjson
@@ -11,19 +10,20 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from tondo.app.data.service.retrieval import find_set
+from tondo.app.deployments.results import ExampleRequest
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.features.values.dtypes import DType, to_arrow
 from tondo.training.gallery import ModelVersion
 
 
-def predict_command(model: str, request: Mapping[str, Any]) -> str:
+def predict_command(model: str, request: ExampleRequest) -> str:
     """The command that sends a request to a model."""
     body = orjson.dumps(request).decode()
     return f"tondo predict {shlex.quote(model)} --json {shlex.quote(body)}"
 
 
-def example_of(platform: Platform, version: ModelVersion, part: str) -> dict[str, Any]:
+def example_of(platform: Platform, version: ModelVersion, part: str) -> ExampleRequest:
     """A request with the keys and fields of the first training row, as JSON has them.
 
     They are null if that cannot be read.
@@ -42,11 +42,11 @@ def example_of(platform: Platform, version: ModelVersion, part: str) -> dict[str
         row = {name: _value(first.column(name), dtype) for name, dtype in types.items()}
     except (NotFound, OSError, StopIteration, LookupError):
         row = {}
-    request = {
+    request: ExampleRequest = {
         "entities": {name: row.get(name) for name in parts["entities"]},
         "request": {n: row.get(n) for n in parts["request"] if n not in parts["entities"]},
     }
-    plain: dict[str, Any] = orjson.loads(orjson.dumps(request, option=orjson.OPT_NON_STR_KEYS))
+    plain: ExampleRequest = orjson.loads(orjson.dumps(request, option=orjson.OPT_NON_STR_KEYS))
     return plain
 
 

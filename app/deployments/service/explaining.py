@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from tondo.app.data.service.served_log import FamilyFilter, logged_row
+from tondo.app.deployments.results import PredictionExplanation
 from tondo.app.errors import BadInput, DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
@@ -21,7 +22,7 @@ _TOLERANCE = 1e-4
 
 def explain(
     platform: Platform, request: str, part: str = "", is_visible: FamilyFilter | None = None
-) -> dict[str, Any]:
+) -> PredictionExplanation:
     """What each feature contributed to the answer of a request.
 
     ``request`` is the ``request_id``, with ``/1`` for the second row of a request, and so on.

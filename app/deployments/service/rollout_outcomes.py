@@ -12,6 +12,7 @@ from tondo.app.catalog.deployment_status import progress_of
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.data.service.served_log import request_ids
 from tondo.app.deployments.policy.rollout import errors_are_larger
+from tondo.app.deployments.results import RolloutOutcomes
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
@@ -21,7 +22,6 @@ from tondo.features.definitions.library import resolve
 from tondo.features.durations import DAY
 from tondo.training.package.arrays import Floats
 
-Data = dict[str, Any]
 _WITHIN = 7 * DAY
 """How long after an answer its outcome counts, as by default in ``tondo monitor quality``."""
 _COMPARED = ("probability", "value")
@@ -36,7 +36,7 @@ class Judged:
     errors: Floats
 
 
-def compare_outcomes(platform: Platform, name: str) -> Data:
+def compare_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     """How many answers of the ``new`` and the ``current`` version have a known outcome.
 
     ``worse`` says why the new one should be taken back; it is empty if that is not certain.
@@ -57,7 +57,7 @@ def compare_outcomes(platform: Platform, name: str) -> Data:
         judged.get(each.version, nothing) for each in (progress.beside, progress.pushed)
     )
     allowed = (spec.rollout or RolloutSpec()).abort_if.outcomes
-    found = {
+    found: RolloutOutcomes = {
         "began": progress.began,
         "new": len(new.ids),
         "current": len(current.ids),
@@ -70,12 +70,12 @@ def compare_outcomes(platform: Platform, name: str) -> Data:
     return found
 
 
-def latest_comparison(platform: Platform, name: str, began: int) -> Data | None:
+def latest_comparison(platform: Platform, name: str, began: int) -> RolloutOutcomes | None:
     """What was found last in the stage that began then."""
     path = platform.home.checks / f"{name}.rollout"
     if not path.exists():
         return None
-    found: Data = orjson.loads(path.read_bytes())
+    found: RolloutOutcomes = orjson.loads(path.read_bytes())
     return found if found["began"] == began else None
 
 

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from tondo.app.catalog.deployment_status import Progress, progress_of
 from tondo.app.catalog.specs import DeploymentSpec, RolloutSpec
 from tondo.app.control.client import control
 from tondo.app.deployments.policy.rollout import stages
+from tondo.app.deployments.results import (
+    RolloutOutcomes,
+    RolloutStage,
+    RolloutStatus,
+    UndoneRollout,
+)
 from tondo.app.deployments.service.rollout_outcomes import compare_outcomes, latest_comparison
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
@@ -16,11 +20,10 @@ from tondo.app.installation.jobs.records import clear_record
 from tondo.app.times import written
 from tondo.features.durations import duration
 
-Data = dict[str, Any]
 UNDO = "undo"
 
 
-def rollout_of(platform: Platform, name: str) -> Data:
+def rollout_of(platform: Platform, name: str) -> RolloutStatus:
     """The state of a deployment's rollout: its stages, and what the latest one has shown."""
     name = platform.called("Deployment", name)
     with platform.catalog() as catalog:
@@ -35,12 +38,12 @@ def rollout_of(platform: Platform, name: str) -> Data:
         "current": progress.pushed.version if progress.pushed else None,
         "candidate": progress.beside.version if progress.beside else None,
         "stages": [] if spec is None else _stages(spec, progress),
-        "counts": progress.counts,
+        "counts": stored.status.detail.get("counts", {}),
         "outcomes": latest_comparison(platform, name, progress.began),
     }
 
 
-def order(platform: Platform, name: str, what: str, reason: str) -> Data:
+def order(platform: Platform, name: str, what: str, reason: str) -> RolloutStatus | UndoneRollout:
     """Pauses, resumes, promotes, aborts or undoes the rollout of a deployment.
 
     Raises Conflict if there is none that could follow the order.
@@ -51,13 +54,13 @@ def order(platform: Platform, name: str, what: str, reason: str) -> Data:
     about = {"name": name, "reason": reason, "actor": whoami()}
     with control(platform, "tondo rollout") as commands:
         if what == UNDO:
-            deployment: Data = commands.ask("undo_rollout", about)
-            return deployment
+            undone: UndoneRollout = commands.ask("undo_rollout", about)
+            return undone
         commands.ask("rollout", {**about, "order": what})
     return rollout_of(platform, name)
 
 
-def check_outcomes(platform: Platform, name: str) -> Data:
+def check_outcomes(platform: Platform, name: str) -> RolloutOutcomes:
     """Takes the new version back if its answers have turned out certainly worse.
 
     Raises Conflict if there is no stage.
@@ -71,7 +74,7 @@ def check_outcomes(platform: Platform, name: str) -> Data:
     return found
 
 
-def _stages(spec: RolloutSpec, progress: Progress) -> list[Data]:
+def _stages(spec: RolloutSpec, progress: Progress) -> list[RolloutStage]:
     present = progress.stage if progress.began else None  # before, it is still being loaded
     return [
         {
