@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -12,7 +12,7 @@ from tondo.app.terminal.output import Output, OutputOption, aligned, cell, note,
 from tondo.app.terminal.progress import progress
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from tondo.app.experiments.results import ArmComparison, ExperimentReport
 
 app = typer.Typer(help="Compare versions of a served model.", no_args_is_help=True)
 
@@ -50,8 +50,11 @@ def decide(
 ) -> None:
     """End an experiment, and deploy the version of one of its arms."""
     made = here().decide(name, arm, reason)
-    text = "Experiment/{experiment} has ended, and Deployment/{deployment} wants version {version}"
-    show_one(made, output, lambda: text.format(**made))
+    text = (
+        f"Experiment/{made['experiment']} has ended, "
+        f"and Deployment/{made['deployment']} wants version {made['version']}"
+    )
+    show_one(made, output, lambda: text)
 
 
 @app.command()
@@ -67,7 +70,7 @@ def adapt(
     show_one(made, output, lambda: "\n".join(aligned([["ARM", "SHARE", "BEST"], *rows])))
 
 
-def _text(report: Mapping[str, Any]) -> str:
+def _text(report: ExperimentReport) -> str:
     ratio = report["sampleRatio"]
     header = ["ARM", "VERSIONS", "UNITS", *(["SHARE"] if ratio is not None else [])]
     arms = [
@@ -83,8 +86,8 @@ def _text(report: Mapping[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def _cells(row: Mapping[str, Any]) -> list[str]:
-    values = (row[name] for name in ("control", "difference", "low", "high"))
+def _cells(row: ArmComparison) -> list[str]:
+    values = row["control"], row["difference"], row["low"], row["high"]
     chance = row["pValue"]
     return [
         *(row["metric"], row["arm"], row["segment"] or "-"),

@@ -7,11 +7,12 @@ from pydantic import BaseModel, ConfigDict
 from tondo.app.access.roles import Identity, Role
 from tondo.app.catalog.served_models import deployment_of
 from tondo.app.catalog.specs import ExperimentSpec
+from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment, ExperimentReport
 from tondo.app.experiments.service.deciding import adapt, decide
 from tondo.app.experiments.service.report import report
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
-from tondo.app.operations.permissions import Data, check_alias_owner, refuse_without
+from tondo.app.operations.permissions import check_alias_owner, refuse_without
 from tondo.app.times import read_moment
 from tondo.features.system.progress import no_progress
 
@@ -28,7 +29,7 @@ class Decision(BaseModel):
 @operation("GET", "/experiments/{experiment}/report", Role.VIEWER)
 def experiment_report(
     platform: Platform, experiment: str, until: str = "", segment: str = ""
-) -> Data:
+) -> ExperimentReport:
     """Compares the arms of an experiment, after checking that the assignment is sound."""
     end = read_moment(until) if until else None
     return report(platform, experiment, no_progress, end, segment)
@@ -37,7 +38,7 @@ def experiment_report(
 @operation("POST", "/experiments/{experiment}/decision", Role.OWNER)
 def decide_experiment(
     platform: Platform, who: Identity, experiment: str, request: Decision
-) -> Data:
+) -> DecidedExperiment:
     """Ends an experiment, and deploys the version of one of its arms."""
     with platform.catalog() as catalog:
         spec = ExperimentSpec.model_validate(catalog.get("Experiment", experiment).resource.spec)
@@ -48,6 +49,6 @@ def decide_experiment(
 
 
 @operation("POST", "/experiments/{experiment}/adaptation", Role.OWNER)
-def adapt_experiment(platform: Platform, experiment: str) -> Data:
+def adapt_experiment(platform: Platform, experiment: str) -> AdaptedExperiment:
     """Gives the arms that do better a larger share."""
     return adapt(platform, experiment)

@@ -41,7 +41,7 @@ class ArmComparison(TypedDict):
 _Period = TypedDict("_Period", {"from": str, "until": str})
 
 
-class ExperimentReport(_Period):
+class ExperimentReport(_Period, TypedDict):
     """The comparison of an experiment's arms; it has no metrics if the assignment is broken.
 
     ``sampleRatio`` is the p-value of the sample ratio test, or null for a shadow. ``course`` traces

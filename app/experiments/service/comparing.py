@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, dataclass, replace
-from typing import Any
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -18,6 +17,7 @@ from tondo.app.experiments.policy.statistics import (
     paired_difference,
     shared_alpha,
 )
+from tondo.app.experiments.results import ArmComparison, ArmVerdict
 from tondo.app.experiments.service.measures import Measured
 
 BETTER, WORSE, OPEN, BROKEN = "better", "worse", "no difference found yet", "assignment broken"
@@ -48,10 +48,20 @@ class Comparison:
     verdict: str = OPEN
     segment: str = ""
 
-    def data(self) -> dict[str, Any]:
+    def data(self) -> ArmComparison:
         """As JSON data."""
-        names = {"p_value": "pValue"}
-        return {names.get(name, name): value for name, value in asdict(self).items()}
+        return {
+            "metric": self.metric,
+            "arm": self.arm,
+            "units": self.units,
+            "control": self.control,
+            "difference": self.difference,
+            "low": self.low,
+            "high": self.high,
+            "pValue": self.p_value,
+            "verdict": self.verdict,
+            "segment": self.segment,
+        }
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +71,10 @@ class Judgement:
     arm: str
     verdict: str
     text: str
+
+    def data(self) -> ArmVerdict:
+        """As JSON data."""
+        return {"arm": self.arm, "verdict": self.verdict, "text": self.text}
 
 
 @dataclass(frozen=True, slots=True)

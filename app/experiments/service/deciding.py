@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any
 
 import numpy as np
 
@@ -14,6 +13,7 @@ from tondo.app.control.client import control
 from tondo.app.control.service import apply_arguments
 from tondo.app.errors import BadInput, Conflict, NotFound
 from tondo.app.experiments.policy.statistics import Floats, mean_of
+from tondo.app.experiments.results import AdaptedExperiment, DecidedExperiment
 from tondo.app.experiments.service.comparing import LEAST
 from tondo.app.experiments.service.report import measured, units_by_arm, why_broken
 from tondo.app.experiments.service.study import study_of
@@ -24,14 +24,13 @@ from tondo.app.installation.jobs.records import clear_record
 from tondo.app.models.service.versions import move_alias
 from tondo.features.values.naming import did_you_mean
 
-Data = dict[str, Any]
 _WHO = "tondo experiment"
 LEAST_SHARE = 0.05
 """What every arm keeps of the experiment's units, so that a wrong first impression is corrected."""
 _DRAWS = 10_000
 
 
-def decide(platform: Platform, name: str, arm: str, reason: str) -> Data:
+def decide(platform: Platform, name: str, arm: str, reason: str) -> DecidedExperiment:
     """Makes the version of an arm the one that the deployment wants, and ends the experiment.
 
     The version takes over as any other: it has to pass the gates, and is rolled out in stages if
@@ -65,15 +64,20 @@ def decide(platform: Platform, name: str, arm: str, reason: str) -> Data:
             about = {"actor": whoami(), "planned_at": position, "reason": why}
             with control(platform, _WHO) as commands:
                 commands.ask("apply", {**arguments, **about})
-    decision = {"experiment": name, "arm": arm, "version": version, "reason": reason}
     why = f"decided for {arm} (version {version}): {reason}"
-    data = {"order": "decide", **decision}
+    data = {"order": "decide", "experiment": name, "arm": arm, "version": version, "reason": reason}
     with control(platform, _WHO) as commands:
         commands.ask("end_experiment", {"name": name, "why": why, "data": data, "actor": whoami()})
-    return {**decision, "deployment": deployment.resource.name}
+    return {
+        "experiment": name,
+        "arm": arm,
+        "version": version,
+        "reason": reason,
+        "deployment": deployment.resource.name,
+    }
 
 
-def adapt(platform: Platform, name: str) -> Data:
+def adapt(platform: Platform, name: str) -> AdaptedExperiment:
     """Gives each arm the share with which it is the best one, judged by the first metric.
 
     Nothing changes while an arm has few units. Raises Conflict if the assignment is broken.
@@ -83,10 +87,14 @@ def adapt(platform: Platform, name: str) -> Data:
     return adapted
 
 
-def _adapt(platform: Platform, name: str) -> Data:
+def _adapt(platform: Platform, name: str) -> AdaptedExperiment:
     study = study_of(platform, name, None)
     arms, shares = [arm.name for arm in study.spec.arms], study.course.shares(study.spec)[-1][1]
-    unchanged = {"experiment": name, "shares": dict(zip(arms, shares, strict=True)), "best": {}}
+    unchanged: AdaptedExperiment = {
+        "experiment": name,
+        "shares": dict(zip(arms, shares, strict=True)),
+        "best": {},
+    }
     try:
         answers = study.exposures(platform.lake())
     except NotFound:

@@ -2,27 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
 
+from tondo.app.experiments.results import ArmComparison, ExperimentReport
 from tondo.app.experiments.service.comparing import BETTER, BROKEN, WORSE
 from tondo.app.times import read_moment
 from tondo.features.durations import DAY
 from tondo.training.evaluation_page.charts import Axis, Chart, Series, axis_of
 from tondo.training.evaluation_page.rendering import template
 
-Data = Mapping[str, Any]
 _LOOKS = {BETTER: "good", WORSE: "bad", BROKEN: "bad"}
 
 
-def write_report(path: Path, report: Data) -> Path:
+class _ComparisonWithBar(ArmComparison):
+    left: float
+    width: float
+
+
+def write_report(path: Path, report: ExperimentReport) -> Path:
     """Writes the page of a report."""
     path.write_text(report_page(report), encoding="utf-8")
     return path
 
 
-def report_page(report: Data) -> str:
+def report_page(report: ExperimentReport) -> str:
     """The page of a report as HTML."""
     first = report["metrics"][0]["metric"] if report["metrics"] else ""
     page = {
@@ -35,23 +39,24 @@ def report_page(report: Data) -> str:
     return template(Path(__file__).with_name("page.html")).render(page)
 
 
-def _with_bars(compared: Sequence[Data]) -> Iterator[Data]:
+def _with_bars(compared: Sequence[ArmComparison]) -> Iterator[ArmComparison | _ComparisonWithBar]:
     """Comparisons with the place of their interval in per cent; the middle is no difference."""
     reach: dict[str, float] = {}
     for each in compared:
-        if each["low"] is not None:
+        if each["low"] is not None and each["high"] is not None:
             most = max(abs(each["low"]), abs(each["high"]))
             reach[each["metric"]] = max(reach.get(each["metric"], 0.0), most)
     for each in compared:
         most = reach.get(each["metric"], 0.0)
-        if each["low"] is None or not most:
+        if each["low"] is None or each["high"] is None or not most:
             yield each
             continue
-        left, right = (round(50 + 48 * each[end] / most, 1) for end in ("low", "high"))
-        yield {**each, "left": left, "width": max(0.5, round(right - left, 1))}
+        left, right = (round(50 + 48 * end / most, 1) for end in (each["low"], each["high"]))
+        bar: _ComparisonWithBar = {**each, "left": left, "width": max(0.5, round(right - left, 1))}
+        yield bar
 
 
-def _charts(report: Data, metric: str) -> Iterator[Chart]:
+def _charts(report: ExperimentReport, metric: str) -> Iterator[Chart]:
     """How the difference in the first metric became clearer with time."""
     start = read_moment(report["from"])
     for arm, course in report["course"].items():

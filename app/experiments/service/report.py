@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, replace
-from typing import Any
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
@@ -12,6 +11,7 @@ import pyarrow as pa
 from tondo.app.catalog.specs import MetricSpec
 from tondo.app.data.service.served_log import spine_of
 from tondo.app.experiments.policy.statistics import BROKEN_BELOW, Ints, sample_ratio, shared_alpha
+from tondo.app.experiments.results import ExperimentArm, ExperimentReport
 from tondo.app.experiments.service.comparing import (
     BROKEN,
     Judgement,
@@ -36,7 +36,6 @@ from tondo.app.monitoring.service.live_quality import known_outcomes
 from tondo.app.times import written
 from tondo.features.system.progress import Advance
 
-Data = dict[str, Any]
 _MOST_SEGMENTS = 20
 _MOST_MIXED = 0.01
 
@@ -47,7 +46,7 @@ def report(
     advance: Advance,
     until: int | None = None,
     segment: str = "",
-) -> Data:
+) -> ExperimentReport:
     """Checks the assignment, and compares the arms if it is sound.
 
     Uses the data until a time (UTC µs), by default now. ``segment`` is a key or request field whose
@@ -68,23 +67,27 @@ def report(
         if apart:
             names = f"{' and '.join(apart)} already differed from {study.control}"
             broken = f"The assignment is broken: {names} before the experiment."
-    about = {
+    result: ExperimentReport = {
         "experiment": name,
         "model": study.spec.model,
         "from": written(int(answers.at.min())),
         "until": written(study.now),
         "arms": list(_arms(study, answers, units)),
         "sampleRatio": ratio_of(study, answers, units),
+        "decisions": [],
+        "metrics": [],
+        "segments": [],
+        "course": {},
     }
     if broken:
-        decisions = [asdict(Judgement(arm, BROKEN, broken)) for arm in study.others]
-        return {**about, "decisions": decisions, "metrics": [], "segments": [], "course": {}}
+        result["decisions"] = [Judgement(arm, BROKEN, broken).data() for arm in study.others]
+        return result
     advance("compare", 2, 3)
     parts = _segments(study, answers, types) if segment else ()
-    return {**about, **_compared(study, pairs, list(parts))}
+    return _with_comparisons(result, study, pairs, list(parts))
 
 
-def _arms(study: Study, answers: Exposures, units: Sequence[int]) -> Iterator[Data]:
+def _arms(study: Study, answers: Exposures, units: Sequence[int]) -> Iterator[ExperimentArm]:
     version = np.asarray(answers.column("version"), dtype=np.int64)
     shares = study.course.shares(study.spec)[-1][1]
     for place, (arm, share) in enumerate(zip(study.spec.arms, shares, strict=True)):
@@ -132,7 +135,9 @@ def _known(platform: Platform, study: Study, answers: Exposures, within: int) ->
         before += log.num_rows
 
 
-def _compared(study: Study, pairs: Sequence[Pair], parts: Sequence[tuple[str, Ints]]) -> Data:
+def _with_comparisons(
+    result: ExperimentReport, study: Study, pairs: Sequence[Pair], parts: Sequence[tuple[str, Ints]]
+) -> ExperimentReport:
     metrics = compare(pairs, study.spec)
     first = study.spec.metrics[0].name
     level = shared_alpha([m.p_value for m in metrics if m.p_value is not None], study.spec.alpha)
@@ -141,7 +146,8 @@ def _compared(study: Study, pairs: Sequence[Pair], parts: Sequence[tuple[str, In
     ]
     segments = compare([pair.of(*part) for part in parts for pair in pairs], study.spec)
     return {
-        "decisions": [asdict(decision) for decision in decisions],
+        **result,
+        "decisions": [decision.data() for decision in decisions],
         "metrics": [each.data() for each in metrics],
         "segments": [each.data() for each in segments],
         "course": {p.arm: course(p, study.spec, level) for p in pairs if p.metric.name == first},
