@@ -21,7 +21,7 @@ from tondo.app.client.arguments import (
     time_text,
 )
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Listing, Result, has_notes
+from tondo.app.client.results import Listing, as_result, has_notes
 from tondo.app.data.service.load_remarks import rejection_remarks
 from tondo.app.errors import BadInput
 from tondo.features.system.lazy import lazy_module
@@ -33,6 +33,21 @@ if TYPE_CHECKING:
     from tondo.app.data.operations import joins as join_operations
     from tondo.app.data.operations import lake as lake_operations
     from tondo.app.data.operations import loading as loading_operations
+    from tondo.app.data.results.joins import (
+        CreatedTrainingSet,
+        JoinSummary,
+        RebuiltTrainingSet,
+        TrainingSetRecord,
+    )
+    from tondo.app.data.results.lake import (
+        ListedTable,
+        MaintainedTable,
+        PublishedTable,
+        TableSnapshot,
+    )
+    from tondo.app.data.results.loading import FilePreview, IngestResult
+    from tondo.app.data.results.online import MaterializeResult, OnlineValues, OutageSnapshot
+    from tondo.app.data.results.statistics import ComputedStatistics
 else:
     loading_operations = lazy_module("tondo.app.data.operations.loading")
     join_operations = lazy_module("tondo.app.data.operations.joins")
@@ -51,11 +66,11 @@ class DataMethods(Calls):
         limit: int = 3,
         project: str | Path | None = None,
         **written: Unpack[Written],
-    ) -> Result:
+    ) -> FilePreview:
         """Shows how rows or a file would be read, for a source or with a suggested schema."""
         request: dict[str, Any] = {"source": source, "limit": limit, "written": written}
         request["definitions"] = self._definitions(project)
-        return Result(
+        return as_result(
             self._work(loading_operations.preview, "preview", files={"rows": rows}, request=request)
         )
 
@@ -70,7 +85,7 @@ class DataMethods(Calls):
         sync: bool = False,
         project: str | Path | None = None,
         **written: Unpack[Written],
-    ) -> Result:
+    ) -> IngestResult:
         """Puts rows into a source's lake table, or through its event log with ``stream``.
 
         Rows that were ingested before are skipped, unless ``again`` is set. ``replace`` is a range
@@ -87,10 +102,12 @@ class DataMethods(Calls):
             paths = rows if isinstance(rows, list | tuple) else [rows]
             request["sync"] = [str(p) if isinstance(p, str | Path) else "FILE" for p in paths]
         work = partial(self._work, loading_operations.ingest, f"ingest {source}", source=source)
-        done = load_readable(rows, lambda some: work(files={"rows": some}, request=request))
-        if has_notes.get():  # a command prints these counts in its summary
-            return Result(done)
-        return Result({**done, "remarks": [*done.get("remarks", ()), *rejection_remarks(done)]})
+        done: IngestResult = load_readable(
+            rows, lambda some: work(files={"rows": some}, request=request)
+        )
+        if not has_notes.get():  # a command prints these counts in its summary
+            done["remarks"] = [*done.get("remarks", ()), *rejection_remarks(done)]
+        return as_result(done)
 
     def join(
         self,
@@ -135,21 +152,23 @@ class DataMethods(Calls):
 
     def write_join(
         self, rows: Any, features: str | Iterable[str], out: str | Path, **options: Any
-    ) -> Result:
+    ) -> JoinSummary:
         """Joins rows as ``join`` does, and writes them to a file.
 
         Without ``rows``, these are all entities ``since`` a time and ``until`` another, once or
         ``every`` so often.
         """
         request = self._rows(features, **options)
-        return Result(
+        return as_result(
             self._work(join_operations.join, "join", files={"rows": rows}, out=out, request=request)
         )
 
-    def materialize(self, view: str, until: Moment | None = None) -> Result:
+    def materialize(self, view: str, until: Moment | None = None) -> MaterializeResult:
         """Loads a view's history into the online store: the rows available before ``until``."""
         request, title = {"until": time_text(until)}, f"materialize {view}"
-        return Result(self._work(feature_operations.materialize, title, view=view, request=request))
+        return as_result(
+            self._work(feature_operations.materialize, title, view=view, request=request)
+        )
 
     def get(
         self,
@@ -160,7 +179,7 @@ class DataMethods(Calls):
         at: Moment | None = None,
         explain: bool = False,
         text: bool = False,
-    ) -> Result:
+    ) -> OnlineValues:
         """Reads the online features of one entity: ``values`` and their ``states``.
 
         With ``text``, keys and request fields are converted from text.
@@ -168,7 +187,7 @@ class DataMethods(Calls):
         query: dict[str, Any] = {"features": joined(service), "keys": json_row("keys", keys)}
         query |= {"request": json_row("request", request), "at": time_text(at)}
         query |= {"explain": explain, "text": text}
-        return Result(self._do(feature_operations.read_values, request=query))
+        return as_result(self._do(feature_operations.read_values, request=query))
 
     def stats(
         self,
@@ -177,15 +196,15 @@ class DataMethods(Calls):
         since: Moment | None = None,
         until: Moment | None = None,
         rows: int = 50_000,
-    ) -> Result:
+    ) -> ComputedStatistics:
         """Computes statistics of a view's features from a sample of at most ``rows`` events."""
         request = {"from": time_text(since), "until": time_text(until), "rows": rows}
         title = f"statistics of {view}"
-        return Result(
+        return as_result(
             self._work(feature_operations.compute_statistics, title, view=view, request=request)
         )
 
-    def snapshot(self) -> Listing[dict[str, Any]]:
+    def snapshot(self) -> Listing[OutageSnapshot]:
         """Saves the features of tier 1 models, for outages of the online store."""
         return Listing(self._work(feature_operations.take_snapshot, "snapshot"))
 
@@ -214,13 +233,13 @@ class DataMethods(Calls):
         """The views of a service that are not in the online store."""
         return list(self._do(feature_operations.offline_views, service=service))
 
-    def sets(self) -> Listing[dict[str, Any]]:
+    def sets(self) -> Listing[TrainingSetRecord]:
         """Every training set, newest first."""
         return Listing(self._do(join_operations.list_sets))
 
-    def training_set(self, id: str) -> Result:
+    def training_set(self, id: str) -> TrainingSetRecord:
         """What a training set was made from, and where it is."""
-        return Result(self._do(join_operations.show_set, id=id))
+        return as_result(self._do(join_operations.show_set, id=id))
 
     def make_set(
         self,
@@ -230,7 +249,7 @@ class DataMethods(Calls):
         splits: Mapping[str, tuple[Moment | None, Moment | None]] | None = None,
         shares: Mapping[str, float] | None = None,
         **options: Any,
-    ) -> Result:
+    ) -> CreatedTrainingSet:
         """Joins rows as ``write_join`` does into a stored training set; returns its record.
 
         ``splits`` maps names to periods ``(from, until)``, ``shares`` to percentages of entities.
@@ -245,33 +264,33 @@ class DataMethods(Calls):
             for name, (start, end) in (splits or {}).items()
         }
         request = self._rows(features, **options) | {"splits": periods, "shares": shares or {}}
-        return Result(
+        return as_result(
             self._work(join_operations.create_set, "join", files={"rows": rows}, request=request)
         )
 
-    def rebuild_set(self, id: str, out: str | Path = "") -> Result:
+    def rebuild_set(self, id: str, out: str | Path = "") -> RebuiltTrainingSet:
         """Rebuilds a training set, into a file if one is given, and compares it with the original.
 
         The ``answer`` is ``bit-equal``, ``erased``, ``gone`` or ``different``.
         """
-        return Result(self._work(join_operations.rebuild_set, "rebuild", out=out, id=id))
+        return as_result(self._work(join_operations.rebuild_set, "rebuild", out=out, id=id))
 
-    def tables(self) -> Listing[dict[str, Any]]:
+    def tables(self) -> Listing[ListedTable]:
         """The tables of the lake, with their sizes and snapshots."""
         return Listing(self._do(lake_operations.list_tables))
 
-    def table_history(self, table: str) -> Listing[dict[str, Any]]:
+    def table_history(self, table: str) -> Listing[TableSnapshot]:
         """The snapshots of a table, the newest first."""
         return Listing(self._do(lake_operations.table_history, table=table))
 
     def maintain(
         self, table: str | None = None, *, dry_run: bool = False, project: str | Path | None = None
-    ) -> Listing[dict[str, Any]]:
+    ) -> Listing[MaintainedTable]:
         """Merges small files of one or all tables, and expires old snapshots."""
         request = {"table": table, "dryRun": dry_run, "definitions": self._definitions(project)}
         return Listing(self._work(lake_operations.maintain, "maintain", request=request))
 
-    def publish(self) -> Listing[dict[str, Any]]:
+    def publish(self) -> Listing[PublishedTable]:
         """Updates the tables in the company's catalog; each that cannot be has a ``problem``."""
         return Listing(self._work(lake_operations.publish, "publish"))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -23,6 +23,10 @@ from tondo.app.terminal.output import (
     show_one,
 )
 from tondo.app.terminal.shared_options import ProjectOption, reads_files
+
+if TYPE_CHECKING:
+    from tondo.app.data.results.loading import IngestResult
+    from tondo.app.data.results.online import MaterializeResult, OnlineValues
 
 app = typer.Typer()
 
@@ -155,7 +159,7 @@ def check(
         raise typer.Exit(1)
 
 
-def _values_text(data: dict[str, Any]) -> str:
+def _values_text(data: OnlineValues) -> str:
     if "provenance" in data:
         return as_yaml(data)
     states = data["states"]
@@ -163,7 +167,7 @@ def _values_text(data: dict[str, Any]) -> str:
     return "\n".join(aligned([["FEATURE", "VALUE", "STATE"], *cells]))
 
 
-def _ingest_text(done: dict[str, Any]) -> str:
+def _ingest_text(done: IngestResult) -> str:
     if done["nothingToDo"]:
         return f"nothing to do: {done['table']} has these files already (--again forces them)"
     rules = done.get("brokenRules", {})
@@ -184,7 +188,7 @@ def _ingest_text(done: dict[str, Any]) -> str:
     return f"{counted(done['rows'], 'row')} into {done['table']}{instead}{rejected}{known}"
 
 
-def _materialize_text(done: dict[str, Any]) -> str:
+def _materialize_text(done: MaterializeResult) -> str:
     return "\n".join(
         f"{each['view']} is online as version {each['version']}: {each['keys']:,} entities"
         for each in (done, *done.get("kept", ()))

@@ -3,12 +3,20 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.terminal.output import Output, OutputOption, brief, fields, note, show_list
+from tondo.app.terminal.output import Columns, Output, OutputOption, brief, note, show_list
+
+if TYPE_CHECKING:
+    from tondo.app.data.results.lake import (
+        ListedTable,
+        MaintainedTable,
+        PublishedTable,
+        TableSnapshot,
+    )
 
 app = typer.Typer(help="Inspect and maintain the lake's tables.", no_args_is_help=True)
 
@@ -16,11 +24,13 @@ app = typer.Typer(help="Inspect and maintain the lake's tables.", no_args_is_hel
 @app.command("list")
 def list_tables(output: OutputOption = Output.table) -> None:
     """List the tables with their sizes and snapshots."""
-    columns = {
+    columns: Columns[ListedTable] = {
         "TABLE": lambda row: row["table"],
         "ROWS": lambda row: f"{row['rows']:,}",
         "BYTES": lambda row: f"{row['bytes']:,}",
-        **fields("files", "snapshots", "tags"),
+        "FILES": lambda row: row["files"],
+        "SNAPSHOTS": lambda row: row["snapshots"],
+        "TAGS": lambda row: row["tags"],
         "CHANGED": lambda row: brief(row["changedAt"]),
     }
     show_list(here().tables(), columns, output, none="The lake is empty.")
@@ -32,7 +42,7 @@ def history(
     output: OutputOption = Output.table,
 ) -> None:
     """List the snapshots of a table, newest first."""
-    columns = {
+    columns: Columns[TableSnapshot] = {
         "SNAPSHOT": lambda row: row["snapshot"],
         "AT": lambda row: brief(row["at"]),
         "KIND": lambda row: row["kind"],
@@ -50,7 +60,7 @@ def publish(output: OutputOption = Output.table) -> None:
 
     A running platform updates them there every minute (setting lake.catalog).
     """
-    columns = {
+    columns: Columns[PublishedTable] = {
         "TABLE": lambda row: row["table"],
         "IN THE CATALOG": lambda row: row["name"],
         "PROBLEM": lambda row: row["problem"] or "-",
@@ -81,7 +91,7 @@ def maintain(
     running platform does this automatically (setting lake.maintain_s).
     """
     done = here().maintain(table, dry_run=dry_run, project=project)
-    columns = {
+    columns: Columns[MaintainedTable] = {
         "TABLE": lambda row: row["table"],
         "ROWS REMOVED": lambda row: row.get("rows"),
         "FILES MERGED": lambda row: row.get("compacted"),

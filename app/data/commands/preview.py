@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from functools import partial
-from operator import itemgetter
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from tondo.app.client.session import here
-from tondo.app.terminal.output import Output, OutputOption, note, say, show_list, show_one
+from tondo.app.terminal.output import Columns, Output, OutputOption, note, say, show_list, show_one
 from tondo.app.terminal.shared_options import ProjectOption, reads_files
+
+if TYPE_CHECKING:
+    from tondo.app.data.results.loading import PreviewedColumn
 
 _LONGEST = 24
 
@@ -43,11 +44,11 @@ def preview(
         return
     say(f"{data['file']}: {data['form']}\n")
     shown = min(rows, max((len(column["values"]) for column in data["columns"]), default=0))
-    columns: dict[str, Any] = {
-        "COLUMN": itemgetter("name"),
+    columns: Columns[PreviewedColumn] = {
+        "COLUMN": lambda column: column["name"],
         "TYPE": lambda column: column["type"] or "?",
+        **{f"ROW {row + 1}": partial(_value, row) for row in range(shown)},
     }
-    columns |= {f"ROW {row + 1}": partial(_value, row) for row in range(shown)}
     show_list(data["columns"], columns, output, none="The file has no columns.")
     for column in data["columns"]:
         if column["why"]:
@@ -61,7 +62,7 @@ def preview(
         say(f"\n{data['expect']}")
 
 
-def _value(row: int, column: Mapping[str, Any]) -> str:
+def _value(row: int, column: PreviewedColumn) -> str:
     values = column["values"]
     text = "" if row >= len(values) or values[row] is None else str(values[row])
     return text if len(text) <= _LONGEST else f"{text[: _LONGEST - 1]}…"

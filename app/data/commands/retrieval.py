@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from tondo.app.client.session import here, pairs
 from tondo.app.errors import Usage
 from tondo.app.terminal.output import (
+    Columns,
     Output,
     OutputOption,
     as_yaml,
@@ -20,6 +21,9 @@ from tondo.app.terminal.output import (
     show_one,
 )
 from tondo.app.terminal.shared_options import ProjectOption, reads_files, takes
+
+if TYPE_CHECKING:
+    from tondo.app.data.results.joins import JoinSummary, TrainingSetRecord
 
 sets = typer.Typer(help="Create, inspect and rebuild training sets.", no_args_is_help=True)
 
@@ -132,7 +136,7 @@ def create(
 @sets.command("list")
 def list_sets(output: OutputOption = Output.table) -> None:
     """List training sets, newest first."""
-    columns = {
+    columns: Columns[TrainingSetRecord] = {
         "ID": lambda row: row["id"],
         "SERVICE": lambda row: row["service"],
         "ROWS": lambda row: f"{row['rows']:,}",
@@ -187,7 +191,7 @@ def _percent(name: str, text: str) -> float:
         raise Usage(what, "Write for example --share train=80.") from None
 
 
-def _join_text(done: dict[str, Any]) -> str:
+def _join_text(done: JoinSummary) -> str:
     then = f", as of {done['asOf']}" if done["asOf"] else ""
     rows, features = counted(done["rows"], "row"), counted(done["features"], "feature")
     return f"{rows} with {features} into {done['out']}{then}"

@@ -3,13 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tondo.app.client.session import here
 from tondo.app.terminal.output import Output, OutputOption, aligned, brief, counted, show_one
 from tondo.app.times import written
+
+if TYPE_CHECKING:
+    from tondo.app.data.results.statistics import (
+        ComputedStatistics,
+        FeatureValueStatistics,
+        LatestStatistics,
+    )
 
 _BARS = "▁▂▃▄▅▆▇█"
 _LONGEST = 24
@@ -32,9 +39,9 @@ def stats(
     show_one(done, output, lambda: statistics_text(done))
 
 
-def statistics_text(statistics: dict[str, Any]) -> str:
+def statistics_text(statistics: ComputedStatistics | LatestStatistics) -> str:
     """A title line, then a table with numbers and a histogram for each feature."""
-    span = " to ".join(dict.fromkeys(brief(statistics[end]) for end in ("start", "until")))
+    span = " to ".join(dict.fromkeys([brief(statistics["start"]), brief(statistics["until"])]))
     title = f"{counted(statistics['rows'], 'event')} of {statistics['table']}"
     title += f", {span}" if statistics["rows"] else ""
     old = "" if statistics.get("current", True) else "; the view's meaning has changed since"
@@ -42,7 +49,7 @@ def statistics_text(statistics: dict[str, Any]) -> str:
     return "\n".join([title, *aligned([_HEADER, *map(_cells, statistics["features"])])])
 
 
-def _cells(feature: dict[str, Any]) -> list[str]:
+def _cells(feature: FeatureValueStatistics) -> list[str]:
     distinct = "-" if feature["distinct"] is None else f"{feature['distinct']:,}"
     middle = (feature["quantiles"] or {}).get("0.5")
     numbers = (feature["minimum"], middle, feature["mean"], feature["maximum"])
@@ -67,7 +74,7 @@ def _number(number: float | None, dtype: str) -> str:
     return f"{number:,.0f}" if 1e3 <= abs(number) < 1e15 else f"{number:.4g}"
 
 
-def _plot(feature: dict[str, Any]) -> str:
+def _plot(feature: FeatureValueStatistics) -> str:
     """A one-line histogram, the most frequent values, or the lengths of lists."""
     rows, parts = feature["rows"], []
     if feature["counts"]:

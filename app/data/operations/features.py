@@ -7,13 +7,14 @@ from typing import Annotated, Any
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.data.results.online import MaterializeResult, OnlineValues, OutageSnapshot
+from tondo.app.data.results.statistics import ComputedStatistics
 from tondo.app.data.service import online, outage_snapshots, statistics
 from tondo.app.data.service.caller_features import plan_for
 from tondo.app.data.service.ingest import given_row, request_row
 from tondo.app.errors import usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data
 from tondo.app.operations.requests import Until, end_of, optional_moment
 from tondo.features.definitions.library import resolve
 from tondo.features.system.progress import Advance
@@ -43,14 +44,18 @@ class Sample(BaseModel):
 
 
 @operation("POST", "/views/{view}/materialization", Role.DEVELOPER, noted="FeatureView")
-def materialize(platform: Platform, view: str, request: Until, advance: Advance) -> Data:
+def materialize(
+    platform: Platform, view: str, request: Until, advance: Advance
+) -> MaterializeResult:
     """Loads a view's history into the online store."""
     until = end_of(platform, request.until) if request.until else None
     return online.bring_online(platform, view, until, advance)
 
 
 @operation("POST", "/views/{view}/statistics", Role.DEVELOPER)
-def compute_statistics(platform: Platform, view: str, request: Sample, advance: Advance) -> Data:
+def compute_statistics(
+    platform: Platform, view: str, request: Sample, advance: Advance
+) -> ComputedStatistics:
     """Computes and stores statistics of a view's features."""
     with usage():
         between = optional_moment(request.since), optional_moment(request.until)
@@ -58,13 +63,13 @@ def compute_statistics(platform: Platform, view: str, request: Sample, advance: 
 
 
 @operation("POST", "/snapshots", Role.OPERATOR)
-def take_snapshot(platform: Platform, advance: Advance) -> list[Data]:
+def take_snapshot(platform: Platform, advance: Advance) -> list[OutageSnapshot]:
     """Saves the features of tier 1 models, for outages of the online store."""
     return outage_snapshots.take(platform, platform.library(), advance)
 
 
 @operation("POST", "/values", Role.VIEWER, Scope.CHOSEN, changes=False)
-def read_values(platform: Platform, who: Identity, request: Values) -> Data:
+def read_values(platform: Platform, who: Identity, request: Values) -> OnlineValues:
     """Reads the online features of one entity: ``values`` and their ``states``."""
     library = platform.library()
     with usage():
@@ -82,7 +87,9 @@ def read_values(platform: Platform, who: Identity, request: Values) -> Data:
             f"{view} is not online yet: tondo features materialize {view}"
             for view in online.not_online(platform, plan)
         ]
-    return {**values, **({"remarks": remarks} if remarks else {})}
+    if remarks:
+        values["remarks"] = remarks
+    return values
 
 
 @operation("GET", "/services/{service}/offline", Role.VIEWER)

@@ -10,13 +10,19 @@ from typing import Annotated, Literal
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import Identity, Role
+from tondo.app.data.results.joins import (
+    CreatedTrainingSet,
+    JoinSummary,
+    RebuiltTrainingSet,
+    TrainingSetRecord,
+)
 from tondo.app.data.service import retrieval
 from tondo.app.data.service.caller_features import check_readable, library_for, plan_for
 from tondo.app.data.service.visibility import mark_set, visible_set, visible_sets
 from tondo.app.errors import BadInput, Usage, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import NewFile, Scope, operation, sent_file
-from tondo.app.operations.permissions import Data, hidden_as, of_caller
+from tondo.app.operations.permissions import hidden_as, of_caller
 from tondo.app.operations.requests import Definitions, Type, Written, optional_moment
 from tondo.app.times import read_as_of, read_duration, read_moment
 from tondo.features.definitions.library import Library
@@ -71,7 +77,9 @@ class NewSet(Rows):
 
 
 @operation("POST", "/joins", Role.VIEWER, Scope.CHOSEN, changes=False)
-def join(platform: Platform, who: Identity, request: Join, advance: Advance, out: NewFile) -> Data:
+def join(
+    platform: Platform, who: Identity, request: Join, advance: Advance, out: NewFile
+) -> JoinSummary:
     """Joins rows with features as of their times; the result is a file."""
     with usage():
         plan, rows = _joined(platform, who, request)
@@ -79,7 +87,9 @@ def join(platform: Platform, who: Identity, request: Join, advance: Advance, out
 
 
 @operation("POST", "/sets", Role.DEVELOPER, Scope.CHOSEN)
-def create_set(platform: Platform, who: Identity, request: NewSet, advance: Advance) -> Data:
+def create_set(
+    platform: Platform, who: Identity, request: NewSet, advance: Advance
+) -> CreatedTrainingSet:
     """Joins rows into a stored training set, which can be rebuilt from its record."""
     with usage():
         if request.as_of is not None:
@@ -92,7 +102,9 @@ def create_set(platform: Platform, who: Identity, request: NewSet, advance: Adva
 
 
 @operation("POST", "/sets/{id}/rebuild", Role.VIEWER, Scope.CHOSEN, changes=False)
-def rebuild_set(platform: Platform, who: Identity, id: str, advance: Advance, out: NewFile) -> Data:
+def rebuild_set(
+    platform: Platform, who: Identity, id: str, advance: Advance, out: NewFile
+) -> RebuiltTrainingSet:
     """Rebuilds a training set and compares it with the original."""
     id = visible_set(platform, who, id).id
     return retrieval.rebuild_set(platform, id, Path(out) if out else None, advance)
@@ -180,12 +192,12 @@ def _splits(keys: tuple[str, ...], request: NewSet) -> Mapping[str, Split]:
 
 
 @operation("GET", "/sets", Role.VIEWER, Scope.CHOSEN)
-def list_sets(platform: Platform, who: Identity) -> list[Data]:
+def list_sets(platform: Platform, who: Identity) -> list[TrainingSetRecord]:
     """The training sets of the caller's projects, the newest first."""
     return [retrieval.set_data(each) for each in visible_sets(platform, who)]
 
 
 @operation("GET", "/sets/{id}", Role.VIEWER, Scope.CHOSEN)
-def show_set(platform: Platform, who: Identity, id: str) -> Data:
+def show_set(platform: Platform, who: Identity, id: str) -> TrainingSetRecord:
     """What a training set was made from, and where it is; the first characters of its id do."""
     return retrieval.set_data(visible_set(platform, who, id))

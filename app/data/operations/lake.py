@@ -9,6 +9,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
 from tondo.app.catalog.names import TABLE
+from tondo.app.data.results.lake import ListedTable, MaintainedTable, PublishedTable, TableSnapshot
 from tondo.app.data.service import lake
 from tondo.app.data.service.caller_features import library_for
 from tondo.app.data.service.published_tables import PublishedTables
@@ -17,7 +18,7 @@ from tondo.app.errors import BadInput, NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.table_owners import batch_table
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data, of_caller
+from tondo.app.operations.permissions import of_caller
 from tondo.app.operations.requests import Definitions
 from tondo.app.operations.subjects import SLASH
 from tondo.features.system.progress import Advance
@@ -34,14 +35,14 @@ class Maintenance(BaseModel):
 
 
 @operation("GET", "/tables", Role.VIEWER, Scope.CHOSEN)
-def list_tables(platform: Platform, who: Identity) -> list[Data]:
+def list_tables(platform: Platform, who: Identity) -> list[ListedTable]:
     """The tables of the caller's projects, with their sizes and snapshots."""
     is_visible = table_filter(platform, who)
     return [row for row in lake.tables(platform) if is_visible(row["table"])]
 
 
 @operation("GET", "/tables/{table}/history", Role.VIEWER, Scope.CHOSEN)
-def table_history(platform: Platform, who: Identity, table: str) -> list[Data]:
+def table_history(platform: Platform, who: Identity, table: str) -> list[TableSnapshot]:
     """The snapshots of a table, the newest first."""
     caller, table = of_caller(platform, who), table.replace(SLASH, "/")
     table = batch_table(platform, caller.project, table) or table
@@ -57,14 +58,14 @@ def table_history(platform: Platform, who: Identity, table: str) -> list[Data]:
 @operation("POST", "/tables/maintenance", Role.OPERATOR, noted="Table")
 def maintain(
     platform: Platform, who: Identity, request: Maintenance, advance: Advance
-) -> list[Data]:
+) -> list[MaintainedTable]:
     """Merges small files and expires old snapshots, as a running platform does automatically."""
     library = library_for(platform, who, request.definitions)
     return lake.maintain(platform, library, request.table, request.dry_run, advance)
 
 
 @operation("POST", "/tables/publication", Role.OPERATOR, noted="Table")
-def publish(platform: Platform, advance: Advance) -> list[Data]:
+def publish(platform: Platform, advance: Advance) -> list[PublishedTable]:
     """Updates the tables in the company's catalog."""
     advance("publish", 0, 0)
     return PublishedTables(platform).update()

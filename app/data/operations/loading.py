@@ -8,13 +8,14 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
+from tondo.app.data.results.loading import FilePreview, IngestResult
 from tondo.app.data.service.caller_features import library_for
 from tondo.app.data.service.ingest import put_in
 from tondo.app.data.service.previews import preview_file
 from tondo.app.errors import BadInput, usage
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation, sent_file
-from tondo.app.operations.permissions import Data, of_caller, refuse_without, seen
+from tondo.app.operations.permissions import of_caller, refuse_without, seen
 from tondo.app.operations.requests import Definitions, Written
 from tondo.app.times import read_span
 from tondo.features.offline.ingest import ALL_TIME
@@ -52,7 +53,7 @@ class Ingest(BaseModel):
 
 
 @operation("POST", "/previews", Role.VIEWER, Scope.CHOSEN, changes=False)
-def preview(platform: Platform, who: Identity, request: Preview, advance: Advance) -> Data:
+def preview(platform: Platform, who: Identity, request: Preview, advance: Advance) -> FilePreview:
     """Shows how a file would be read: columns, types, first values, and what is unclear."""
     advance("read", 0, 0)
     source = None
@@ -67,7 +68,7 @@ def preview(platform: Platform, who: Identity, request: Preview, advance: Advanc
 @operation("POST", "/sources/{source}/rows", Role.DEVELOPER, noted="Source")
 def ingest(
     platform: Platform, who: Identity, source: str, request: Ingest, advance: Advance
-) -> Data:
+) -> IngestResult:
     """Loads rows into the lake table of a source."""
     if request.definitions:  # they could name any table for the source
         refuse_without(who, Role.OPERATOR, EVERYWHERE)

@@ -6,11 +6,12 @@ import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, TypedDict
 
 import orjson
 import pyarrow.compute as pc
 
+from tondo.app.data.results.loading import IngestResult
 from tondo.app.data.service.large_work import ingest_files
 from tondo.app.data.service.load_lock import id_lock, load_lock
 from tondo.app.data.service.online import outdated_views, to_materialize
@@ -46,12 +47,19 @@ from tondo.features.offline.stored_review import before_image_remarks
 from tondo.features.offline.text_constants import rule_constant_remarks
 from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
+from tondo.features.system.clock import Clock
 from tondo.features.system.progress import Advance
 from tondo.features.values.dtypes import DType
 from tondo.features.values.naming import did_you_mean
 from tondo.serving.inputs.fields import field, read_fields
 
-Data = dict[str, Any]
+
+class _LoadOptions(TypedDict):
+    clock: Clock
+    progress: Advance
+    future_tolerance: int
+    format: Format | None
+    needed: Mapping[str, DType | None]
 
 
 def plan_of(platform: Platform, library: Library, refs: str) -> ServicePlan:
@@ -71,7 +79,7 @@ def put_in(
     sync: Sequence[str] = (),
     format: Format | None = None,
     advance: Advance,
-) -> Data:
+) -> IngestResult:
     """Loads files into a source's table, directly or through its event log (``stream``).
 
     With ``span``, they replace the table's rows in that range of event time. ``format`` says how
@@ -82,7 +90,7 @@ def put_in(
     source = library.source(platform.called("Source", name))
     needed = _needed(library, source)
     quota = StorageQuota.of_resource(platform, "Source", source.name)
-    options: Data = {
+    options: _LoadOptions = {
         "clock": platform.clock,
         "progress": advance,
         "future_tolerance": platform.settings.lake.future_tolerance_s * SECOND,
@@ -106,8 +114,10 @@ def put_in(
             elif span is None:
                 report = ingest_files(platform, source, files, again=again, **options)
             else:
-                options["readers"] = other_readers(platform, source)
-                report = replace_range(platform.lake(), source, files, span, **options)
+                readers = other_readers(platform, source)
+                report = replace_range(
+                    platform.lake(), source, files, span, readers=readers, **options
+                )
     done = _ingested(report, source)
     has_several_files = len(data_files(files)) > 1 if files else False
     reviewed = _reviewed(platform, library, source, report, span, again, has_several_files)
@@ -122,7 +132,9 @@ def put_in(
         views += outdated_views(platform, library, source)
     if sync:
         done["replacedAll"] = span == ALL_TIME
-    return done | ({"toMaterialize": views} if views else {})
+    if views:
+        done["toMaterialize"] = views
+    return done
 
 
 def _synced(
@@ -131,7 +143,7 @@ def _synced(
     source: Source,
     files: Sequence[Path],
     command: str,
-    options: Data,
+    options: _LoadOptions,
 ) -> tuple[str, Sequence[str], Sequence[Path]]:
     """How to load all files of a source, remarks on that, and the files to load."""
     lake, tolerance = platform.lake(), options["future_tolerance"]
@@ -268,14 +280,14 @@ def _plain(value: Any) -> Any:
     return value.item() if hasattr(value, "item") else value
 
 
-def _ingested(done: IngestReport, source: Source) -> Data:
+def _ingested(done: IngestReport, source: Source) -> IngestResult:
     doubled = (
         f"{done.doubled:,} of these rows were in {done.table} already and now count twice. If they "
         "are the same events, name what identifies one: event_id= in the source. If that column is "
         "new, also replace the stored rows, which have no id. To keep only the rows of these "
         f"files: tondo features ingest {source.name} FILE --replace all"
     )
-    return {
+    result: IngestResult = {
         "table": done.table,
         "rows": done.rows,
         "known": done.known,
@@ -289,9 +301,12 @@ def _ingested(done: IngestReport, source: Source) -> Data:
         "ignored": list(done.ignored),
         "leftOut": dict(done.left_out),
         "remarks": [*done.remarks, *([doubled] if done.doubled else [])],
-        **({"conflicting": done.conflicting} if done.conflicting else {}),
-        **({"brokenRules": dict(done.broken_rules)} if done.broken_rules else {}),
     }
+    if done.conflicting:
+        result["conflicting"] = done.conflicting
+    if done.broken_rules:
+        result["brokenRules"] = dict(done.broken_rules)
+    return result
 
 
 def typed_value(name: str, text: str, dtype: str) -> Any:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from tondo.app.data.results.lake import ListedTable, MaintainedTable, TableSnapshot
 from tondo.app.data.service.prediction_table import LakePredictions
 from tondo.app.data.service.row_retention import RowRetention
 from tondo.app.installation.compose import Platform
@@ -18,11 +17,10 @@ from tondo.features.offline.upkeep import Kept, Retention, Rules, judge, keep
 from tondo.features.system.progress import Advance
 from tondo.serving.prediction_logs.spool import SpoolCommitter
 
-Data = dict[str, Any]
 _EXCHANGED = 7 * DAY
 
 
-def tables(platform: Platform) -> list[Data]:
+def tables(platform: Platform) -> list[ListedTable]:
     """Every table of the lake with its size and number of snapshots."""
     if not platform.has_lake:
         return []
@@ -30,7 +28,7 @@ def tables(platform: Platform) -> list[Data]:
     return [_table(name, lake.history(name).snapshots) for name in lake.tables()]
 
 
-def history(platform: Platform, name: str) -> list[Data]:
+def history(platform: Platform, name: str) -> list[TableSnapshot]:
     """The snapshots of a table, newest first. Raises NotFound with the nearest names."""
     if not platform.has_lake:
         raise unknown_table(name, ())
@@ -50,7 +48,7 @@ def history(platform: Platform, name: str) -> list[Data]:
 
 def maintain(
     platform: Platform, library: Library, only: str | None, is_trial: bool, advance: Advance
-) -> list[Data]:
+) -> list[MaintainedTable]:
     """Maintains one table or all of them, and returns what was done to each.
 
     A trial run changes nothing; it returns the tags to set and the number of snapshots to expire.
@@ -67,7 +65,7 @@ def maintain(
     names = lake.tables()
     if only is not None and only not in names:
         raise unknown_table(only, names)
-    done, row_retention = list[Data](), RowRetention(platform, library)
+    done, row_retention = list[MaintainedTable](), RowRetention(platform, library)
     settings = platform.settings.lake
     retention = Retention(settings.snapshots_h * HOUR, settings.days * DAY)
     chosen = [name for name in names if only in (None, name)]
@@ -76,8 +74,9 @@ def maintain(
         rules = Rules(retention, settings.unfinished_h * HOUR, *row_retention.of(name))
         if is_trial:
             verdict = judge(lake.history(name), rules.retention, needed, now)
-            changes = {"tagged": sorted(verdict.tags), "snapshots": len(verdict.gone)}
-            done.append({"table": name, **changes})
+            done.append(
+                {"table": name, "tagged": sorted(verdict.tags), "snapshots": len(verdict.gone)}
+            )
         else:
             done.append(_kept(keep(lake, name, rules, needed, now, lambda step: None)))
     if only is None and not is_trial:
@@ -97,7 +96,7 @@ def needed_snapshots(platform: Platform) -> frozenset[int]:
     return frozenset(snapshots)
 
 
-def _table(name: str, snapshots: tuple[Snapshot, ...]) -> Data:
+def _table(name: str, snapshots: tuple[Snapshot, ...]) -> ListedTable:
     latest = snapshots[-1] if snapshots else None
     return {
         "table": name,
@@ -110,7 +109,7 @@ def _table(name: str, snapshots: tuple[Snapshot, ...]) -> Data:
     }
 
 
-def _kept(done: Kept) -> Data:
+def _kept(done: Kept) -> MaintainedTable:
     return {
         "table": done.table,
         "rows": done.rows,

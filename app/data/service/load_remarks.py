@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from tondo.app.data.results.loading import IngestResult
 
 
 def left_out_remarks(columns: Mapping[str, str]) -> list[str]:
@@ -14,7 +17,7 @@ def left_out_remarks(columns: Mapping[str, str]) -> list[str]:
     return [f"left out {', '.join(names)}: {why}" for why, names in reasons.items()]
 
 
-def rejection_remarks(done: Mapping[str, Any]) -> Iterator[str]:
+def rejection_remarks(done: IngestResult) -> Iterator[str]:
     """Remarks on the rows that a load set aside."""
     rules = done.get("brokenRules", {})
     counts = {

@@ -15,6 +15,7 @@ import pyarrow as pa
 
 from tondo.app.catalog.names import VIEW
 from tondo.app.catalog.view_versions import Defined
+from tondo.app.data.results.online import MaterializeResult, OnlineValues
 from tondo.app.data.service.expired_rows import expired_view_remarks
 from tondo.app.data.service.old_data import old_data_remarks
 from tondo.app.errors import BadInput, Conflict, NotFound, Unavailable
@@ -47,11 +48,12 @@ from tondo.training.gallery.lock import WriterLock
 if TYPE_CHECKING:
     from tondo.features.stream.processor import StreamProcessor
 
-Data = dict[str, Any]
 _ANSWER_SECONDS, _TOPIC_S = 300.0, 60.0
 
 
-def bring_online(platform: Platform, ref: str, until: int | None, advance: Advance) -> Data:
+def bring_online(
+    platform: Platform, ref: str, until: int | None, advance: Advance
+) -> MaterializeResult:
     """Materializes a view, and its earlier meanings that are still read.
 
     ``ref`` is its name, or ``name@fingerprint`` for one meaning only. ``until`` is a time (UTC µs),
@@ -69,7 +71,11 @@ def bring_online(platform: Platform, ref: str, until: int | None, advance: Advan
     remarks = [*remarks, *done.get("remarks", ()), *stored_remarks([first], platform.lake())]
     remarks += expired_view_remarks(platform, first, cut)
     remarks += view_constant_remarks(first, platform.lake())
-    return done | ({"kept": kept} if kept else {}) | ({"remarks": remarks} if remarks else {})
+    if kept:
+        done["kept"] = list(kept)
+    if remarks:
+        done["remarks"] = remarks
+    return done
 
 
 def _views(defined: Defined, ref: str) -> list[FeatureView]:
@@ -87,7 +93,9 @@ def _views(defined: Defined, ref: str) -> list[FeatureView]:
     )
 
 
-def materialize(platform: Platform, view: FeatureView, cut: int, advance: Advance) -> Data:
+def materialize(
+    platform: Platform, view: FeatureView, cut: int, advance: Advance
+) -> MaterializeResult:
     """Materializes a view as a new online version; its stream's workers fill the heads first.
 
     The cut never lies after the time of the stream's appender: an event in between would miss both
@@ -125,7 +133,7 @@ def alone(platform: Platform, view: FeatureView, work: str) -> Iterator[Path]:
 
 def _materialize(
     platform: Platform, view: FeatureView, cut: int, advance: Advance, scratch: Path
-) -> Data:
+) -> MaterializeResult:
     store = platform.online()
     before = store.versions(view_id(view))[:1]
     cluster = platform.cluster()
@@ -156,10 +164,19 @@ def _materialize(
     )
     version = done.version
     knew_more = [each.number for each in before if cut < each.cut and not version.partitions]
-    data = {"view": version.view, "version": version.number, "cut": cut, "keys": done.keys}
-    data |= {"remarks": remarks} if (remarks := errors.remarks()) else {}
-    data |= {"earlierThan": knew_more[0]} if knew_more else {}
-    return data | ({"leftOut": done.left_out} if done.left_out else {})
+    result: MaterializeResult = {
+        "view": version.view,
+        "version": version.number,
+        "cut": cut,
+        "keys": done.keys,
+    }
+    if remarks := errors.remarks():
+        result["remarks"] = remarks
+    if knew_more:
+        result["earlierThan"] = knew_more[0]
+    if done.left_out:
+        result["leftOut"] = done.left_out
+    return result
 
 
 def _on_ray(cluster: Cluster, view: FeatureView, advance: Advance) -> Runner:
@@ -204,8 +221,8 @@ def outdated_views(platform: Platform, library: Library, source: Source) -> list
 
 
 def get_online(
-    platform: Platform, plan: ServicePlan, row: Data, q: int | None, explain: bool
-) -> Data:
+    platform: Platform, plan: ServicePlan, row: Mapping[str, Any], q: int | None, explain: bool
+) -> OnlineValues:
     """Online values of one row; the offline engine answers for times that are no longer online."""
     read_plan = plan if q is None else replace(plan, clock="replay")
     moment = platform.clock.now() if q is None else q
@@ -216,10 +233,12 @@ def get_online(
     if q is not None and not _is_answered(plan, served):
         return _offline(platform, plan, shape, whole, q, explain)
     answer = _answer(shape, served)
-    return answer | ({"provenance": provenance(shape, served, served.at)} if explain else {})
+    if explain:
+        answer["provenance"] = provenance(shape, served, served.at)
+    return answer
 
 
-def _answer(shape: RequestShape, served: Served) -> Data:
+def _answer(shape: RequestShape, served: Served) -> OnlineValues:
     states = dict(zip(shape.outputs, served.states, strict=True))
     return {"values": shape.named(served.values), "states": states}
 
@@ -340,8 +359,13 @@ def _is_answered(plan: ServicePlan, served: Served) -> bool:
 
 
 def _offline(
-    platform: Platform, plan: ServicePlan, shape: RequestShape, row: Data, q: int, explain: bool
-) -> Data:
+    platform: Platform,
+    plan: ServicePlan,
+    shape: RequestShape,
+    row: Mapping[str, Any],
+    q: int,
+    explain: bool,
+) -> OnlineValues:
     """The answer of an online store that was materialized at ``q``, computed from the lake."""
     lake, store = platform.lake(), MemoryStore()
     snapshots = read_snapshots(plan, lake)
@@ -358,7 +382,7 @@ def _offline(
 
 
 def _tails(
-    plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int], row: Data, q: int
+    plan: ServicePlan, lake: Lake, snapshots: Mapping[str, int], row: Mapping[str, Any], q: int
 ) -> Iterator[tuple[Version, list[Cell]]]:
     """Every view once, with the cells of the row's entities as of ``q``."""
     roles = defaultdict[str, list[ViewPlan]](list)

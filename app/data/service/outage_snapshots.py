@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.catalog.served_models import policies_of
 from tondo.app.catalog.view_versions import Defined
+from tondo.app.data.results.online import OutageSnapshot
 from tondo.app.data.service.online import alone
 from tondo.app.errors import Conflict, TondoError
 from tondo.app.installation.compose import Platform
@@ -18,10 +18,8 @@ from tondo.features.durations import DAY
 from tondo.features.online.materialize import materialize, view_id
 from tondo.features.system.progress import Advance
 
-Data = dict[str, Any]
 
-
-def take(platform: Platform, library: Library, advance: Advance) -> list[Data]:
+def take(platform: Platform, library: Library, advance: Advance) -> list[OutageSnapshot]:
     """Takes a snapshot from the lake of each view that tier 1 models read; returns the snapshots.
 
     Raises Conflict if the online store is embedded: a snapshot on the same disk would not help.

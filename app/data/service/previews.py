@@ -6,6 +6,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from tondo.app.data.results.loading import FilePreview
 from tondo.app.installation.compose import Platform
 from tondo.app.times import written
 from tondo.features.definitions.sources import Source
@@ -15,12 +16,10 @@ from tondo.features.reading.files import data_files
 from tondo.features.reading.format import Format
 from tondo.features.reading.preview import preview, suggested, suggested_rules
 
-Data = dict[str, Any]
-
 
 def preview_file(
     platform: Platform, path: Path, format: Format, source: Source | None = None, rows: int = 3
-) -> Data:
+) -> FilePreview:
     """Previews a file, or the first file of a folder, for a source or with a suggested schema."""
     files = data_files([path])
     schema = None

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
-
+from tondo.app.data.results.lake import PublishedTable
 from tondo.app.errors import BadInput
 from tondo.app.installation.compose import Platform
 
@@ -19,7 +18,7 @@ class PublishedTables:
         self.has_run = False
         """Whether the last update got far enough for ``problem`` to know."""
 
-    def update(self) -> list[dict[str, Any]]:
+    def update(self) -> list[PublishedTable]:
         """Publishes the tables that have changed since the last time, and says what became of each.
 
         A table that cannot be published has a ``problem`` and a ``hint``, and is tried again the

@@ -5,8 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
 
+from tondo.app.data.results.joins import (
+    CreatedTrainingSet,
+    JoinSummary,
+    RebuildAnswer,
+    RebuiltTrainingSet,
+    SplitByEntity,
+    SplitByTime,
+    TrainingSetRecord,
+)
 from tondo.app.data.service.expired_rows import expired_join_remarks
 from tondo.app.data.service.large_work import join_with
 from tondo.app.data.service.origins import Origin, record_origin
@@ -26,7 +34,7 @@ from tondo.features.offline.labels import Label, with_label, write_labelled
 from tondo.features.offline.outputs import check_output, scratch_beside, write_tables
 from tondo.features.offline.spine import spine_parts
 from tondo.features.offline.split_remarks import split_remarks
-from tondo.features.offline.splits import EntitySplit, Split, split_data
+from tondo.features.offline.splits import EntitySplit, Split
 from tondo.features.offline.stored_review import stored_remarks
 from tondo.features.offline.text_constants import join_constant_remarks
 from tondo.features.offline.training_set import (
@@ -42,8 +50,6 @@ from tondo.features.reading.files import data_file, omission_remarks
 from tondo.features.reading.format import Format
 from tondo.features.system.progress import Advance
 from tondo.features.values.naming import did_you_mean, is_lake_table
-
-Data = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +71,7 @@ class JoinOptions:
 
 def join(
     platform: Platform, plan: ServicePlan, options: JoinOptions, out: Path, advance: Advance
-) -> Data:
+) -> JoinSummary:
     """Joins rows; the result is the same on the cluster and in this process."""
     check_output(out)
     run = join_with(platform, advance, options.as_of)
@@ -173,7 +179,7 @@ def create_set(
     options: JoinOptions,
     splits: Mapping[str, Split],
     advance: Advance,
-) -> Data:
+) -> CreatedTrainingSet:
     """Joins rows into a stored training set with its record."""
     lake, folder = platform.lake(), platform.home.training_sets
     with making(folder) as scratch:
@@ -244,7 +250,7 @@ def _origin_of(label: Label | None) -> Origin:
     return Origin(label.source.table, {name: name for name in label.on} | value)
 
 
-def list_sets(platform: Platform) -> list[Data]:
+def list_sets(platform: Platform) -> list[TrainingSetRecord]:
     """All training sets, newest first."""
     return [set_data(training_set) for training_set in training_sets(platform.home.training_sets)]
 
@@ -263,13 +269,16 @@ def find_set(platform: Platform, id: str) -> TrainingSet:
     return matching[0]
 
 
-def rebuild_set(platform: Platform, id: str, out: Path | None, advance: Advance) -> Data:
+def rebuild_set(
+    platform: Platform, id: str, out: Path | None, advance: Advance
+) -> RebuiltTrainingSet:
     """Rebuilds a training set, into ``out`` if given, and compares it with the original.
 
     The ``answer`` is ``bit-equal``, ``erased``, ``gone`` (a snapshot or table) or ``different``.
     """
     training_set = find_set(platform, id)
     place = making(platform.home.training_sets) if out is None else scratch_beside(out)
+    answer: RebuildAnswer
     with place as folder:
         fresh = folder / "data.parquet"
         try:
@@ -286,9 +295,9 @@ def rebuild_set(platform: Platform, id: str, out: Path | None, advance: Advance)
     return {"id": training_set.id, "answer": answer, "why": why}
 
 
-def set_data(training_set: TrainingSet) -> Data:
+def set_data(training_set: TrainingSet) -> TrainingSetRecord:
     """A training set's record as JSON-able data."""
-    return {
+    record: TrainingSetRecord = {
         "id": training_set.id,
         "service": training_set.service,
         "fingerprint": training_set.fingerprint,
@@ -302,13 +311,21 @@ def set_data(training_set: TrainingSet) -> Data:
         "digest": training_set.digest,
         "data": str(training_set.path),
         "spine": str(training_set.spine),
-        **({"tzdata": training_set.tzdata} if training_set.tzdata else {}),
     }
+    if training_set.tzdata:
+        record["tzdata"] = training_set.tzdata
+    return record
 
 
-def _split_data(split: Split) -> Data:
+def _split_data(split: Split) -> SplitByEntity | SplitByTime:
     if isinstance(split, EntitySplit):
-        data: Data = split_data(split)
+        data: SplitByEntity = {
+            "columns": list(split.columns),
+            "first": split.first,
+            "end": split.end,
+        }
+        if split.seed:
+            data["seed"] = split.seed
         return data
     start, end = (None if moment is None else written(moment) for moment in split)
     return {"from": start, "until": end}

@@ -2,35 +2,41 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
-from typing import Any
-
 import orjson
 
 from tondo.app.catalog.names import VIEW
+from tondo.app.data.results.statistics import (
+    ComputedStatistics,
+    FeatureValueStatistics,
+    LatestStatistics,
+)
 from tondo.app.errors import DamagedData
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.jobs.files import write_whole
 from tondo.app.times import written
 from tondo.features.definitions.library import Library, resolve
-from tondo.features.offline.statistics import Moments, view_statistics
+from tondo.features.offline.statistics import FeatureStatistics, Moments, view_statistics
 from tondo.features.system.progress import Advance
-
-Data = dict[str, Any]
 
 
 def compute(
     platform: Platform, library: Library, view: str, between: Moments, rows: int, advance: Advance
-) -> Data:
+) -> ComputedStatistics:
     """Computes and stores a view's statistics, replacing earlier ones. Raises NotFound."""
     view = library.view(platform.called(VIEW, view)).name
     advance("joining a sample of its events", 0, 1)
     plan = resolve(library, f"{view}:*")
     stats = view_statistics(plan, platform.lake(), platform.clock.now(), between=between, rows=rows)
-    data = asdict(stats) | {
+    data: ComputedStatistics = {
+        "view": stats.view,
+        "fingerprint": stats.fingerprint,
+        "table": stats.table,
+        "snapshot": stats.snapshot,
         "at": written(stats.at),
         "start": None if stats.start is None else written(stats.start),
         "until": None if stats.until is None else written(stats.until),
+        "rows": stats.rows,
+        "features": tuple(map(_feature_data, stats.features)),
     }
     path = platform.home.statistics / f"{view}.json"
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -39,13 +45,32 @@ def compute(
     return data
 
 
-def kept(platform: Platform, view: str) -> Data | None:
+def _feature_data(stats: FeatureStatistics) -> FeatureValueStatistics:
+    return {
+        "feature": stats.feature,
+        "dtype": stats.dtype,
+        "rows": stats.rows,
+        "missing": stats.missing,
+        "nan": stats.nan,
+        "distinct": stats.distinct,
+        "minimum": stats.minimum,
+        "maximum": stats.maximum,
+        "mean": stats.mean,
+        "quantiles": stats.quantiles,
+        "edges": stats.edges,
+        "counts": stats.counts,
+        "frequent": stats.frequent,
+        "items": stats.items,
+    }
+
+
+def kept(platform: Platform, view: str) -> ComputedStatistics | None:
     """The stored statistics, or None. Raises DamagedData."""
     path = platform.home.statistics / f"{view}.json"
     if not path.exists():
         return None
     try:
-        data: Data = orjson.loads(path.read_bytes())
+        data: ComputedStatistics = orjson.loads(path.read_bytes())
         return data
     except orjson.JSONDecodeError as error:
         raise DamagedData(
@@ -54,15 +79,22 @@ def kept(platform: Platform, view: str) -> Data | None:
         ) from None
 
 
-def described(platform: Platform, data: Data) -> Data:
-    """Adds the statistics, if there are any, to the description of a view or feature.
+def latest_statistics(
+    platform: Platform, view: str, fingerprint: str, feature: str | None
+) -> LatestStatistics | None:
+    """The stored statistics of a view or of one of its features, or None.
 
-    ``current`` is false if the view's meaning has changed since they were computed.
+    They are ``current`` if they were computed for the definition with this ``fingerprint``.
     """
-    stats = kept(platform, data["view"]) if "view" in data else None
+    stats = kept(platform, view)
     if stats is None:
-        return data
-    features = [f for f in stats["features"] if f["feature"] == data.get("feature", f["feature"])]
-    about = {name: stats[name] for name in ("at", "start", "until", "rows", "table")}
-    current = stats["fingerprint"] == data["fingerprint"]
-    return data | {"statistics": {**about, "current": current, "features": features}}
+        return None
+    return {
+        "at": stats["at"],
+        "start": stats["start"],
+        "until": stats["until"],
+        "rows": stats["rows"],
+        "table": stats["table"],
+        "current": stats["fingerprint"] == fingerprint,
+        "features": [each for each in stats["features"] if feature in (None, each["feature"])],
+    }

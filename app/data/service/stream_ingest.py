@@ -11,6 +11,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from tondo.app.data.results.loading import IngestResult
 from tondo.app.data.service.online import answered
 from tondo.app.errors import BadInput
 from tondo.app.installation.actor_names import EVENTS, stream_actors
@@ -32,8 +33,6 @@ from tondo.features.stream.log import EventLog
 from tondo.features.stream.screen import OUTCOMES
 from tondo.features.system.progress import Advance
 
-Data = dict[str, Any]
-
 
 def ingest_stream(
     platform: Platform,
@@ -43,7 +42,7 @@ def ingest_stream(
     advance: Advance,
     format: Format | None = None,
     needed: Needed | None = None,
-) -> Data:
+) -> IngestResult:
     """Appends files to the source's event log and waits until their rows are in the lake.
 
     The cluster's workers process them if it is up, else this process does. Raises BadInput for a
@@ -71,7 +70,7 @@ def ingest_stream(
     counts = {outcome: after[outcome] - before[outcome] for outcome in OUTCOMES}
     broken = _broken_rules(lake, source, letters)
     has_table = source.table in lake.tables()
-    return {
+    result: IngestResult = {
         "table": source.table,
         "rows": counts["accepted"],
         "refused": counts["refused"],
@@ -84,8 +83,10 @@ def ingest_stream(
         "ignored": list(left_out),
         "leftOut": dict(left_out),
         "remarks": [*done.remarks, *(conflicts if done.rows else ())],
-        **({"brokenRules": broken} if broken else {}),
     }
+    if broken:
+        result["brokenRules"] = broken
+    return result
 
 
 def _conflicts(lake: Lake, source: Source, files: Sequence[TypedRows]) -> Iterator[str]:
