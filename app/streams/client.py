@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tondo.app.client.calls import Calls
-from tondo.app.client.results import Result
+from tondo.app.client.results import as_result
 from tondo.features.system.lazy import lazy_module
 
 if TYPE_CHECKING:
     from tondo.app.streams import operations
+    from tondo.app.streams.results import ReplayedTopic, ResumedTopic
 else:
     operations = lazy_module("tondo.app.streams.operations")
 
@@ -17,13 +18,13 @@ else:
 class StreamMethods(Calls):
     """The methods of ``Store`` and ``Remote`` for streams."""
 
-    def replay(self, source: str) -> Result:
+    def replay(self, source: str) -> ReplayedTopic:
         """Turns the dead letters of a topic into events if they now fit, each exactly once."""
-        return Result(self._work(operations.replay_topic, f"replay {source}", source=source))
+        return as_result(self._work(operations.replay_topic, f"replay {source}", source=source))
 
-    def resume(self, source: str, start: str = "") -> Result:
+    def resume(self, source: str, start: str = "") -> ResumedTopic:
         """Continues reading a topic that has stopped.
 
         If its offsets are no longer valid, ``start`` is ``earliest``, ``latest`` or ``0:120,1:95``.
         """
-        return Result(self._do(operations.resume_topic, source=source, start=start))
+        return as_result(self._do(operations.resume_topic, source=source, start=start))

@@ -5,19 +5,19 @@ from __future__ import annotations
 from tondo.app.access.roles import Role
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import operation
-from tondo.app.operations.permissions import Data
+from tondo.app.streams.results import ReplayedTopic, ResumedTopic
 from tondo.app.streams.service import topics
 from tondo.features.system.progress import Advance
 
 
 @operation("POST", "/sources/{source}/replay", Role.DEVELOPER, noted="Source")
-def replay_topic(platform: Platform, source: str, advance: Advance) -> Data:
+def replay_topic(platform: Platform, source: str, advance: Advance) -> ReplayedTopic:
     """Turns the dead letters of a topic into events, if they now fit."""
     advance("replay", 0, 1)
     return topics.replay(platform, source)
 
 
 @operation("POST", "/sources/{source}/resume", Role.DEVELOPER, noted="Source")
-def resume_topic(platform: Platform, source: str, start: str = "") -> Data:
+def resume_topic(platform: Platform, source: str, start: str = "") -> ResumedTopic:
     """Continues reading a topic that has stopped."""
     return topics.resume(platform, source, start)

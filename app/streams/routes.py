@@ -6,7 +6,8 @@ from tondo.app.access.roles import Role
 from tondo.app.api.routing import Caller, Installed, Routes
 from tondo.app.errors import NotFound
 from tondo.app.operations.declaring import Scope
-from tondo.app.operations.permissions import Data, visible
+from tondo.app.operations.permissions import visible
+from tondo.app.streams.results import ListedStream, StreamDetails
 from tondo.app.streams.service.overview import dead_letters, streams
 from tondo.features.definitions.sources import Source
 
@@ -14,13 +15,13 @@ routes = Routes("Observations")
 
 
 @routes.add("GET", "/streams", Role.VIEWER, Scope.CHOSEN)
-def list_streams(platform: Installed, who: Caller) -> list[Data]:
+def list_streams(platform: Installed, who: Caller) -> list[ListedStream]:
     """How far each stream is, what waits, and how much was set aside."""
-    return visible(streams(platform), who, lambda row: str(row["project"]))
+    return visible(streams(platform), who, lambda row: row["project"])
 
 
 @routes.add("GET", "/streams/{source}", Role.VIEWER)
-def stream(platform: Installed, source: str) -> Data:
+def stream(platform: Installed, source: str) -> StreamDetails:
     """One stream, by the name of its source, and why events were set aside."""
     with platform.catalog() as catalog:
         definition = catalog.get("Source", source).resource.definition

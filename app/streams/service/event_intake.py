@@ -16,6 +16,7 @@ from tondo.app.errors import Conflict, Unavailable
 from tondo.app.installation.compose import Platform, platform_at
 from tondo.app.quotas.policy.data import Addition
 from tondo.app.quotas.service.events import EventQuotas
+from tondo.app.streams.results import AppendedEvents, PartitionAppend
 from tondo.app.streams.service.event_sources import check_no_topic, check_streamed
 from tondo.app.streams.service.processors import node_id, streamed_source
 from tondo.features.definitions.sources import Source
@@ -53,7 +54,7 @@ class EventIntake:
     def __post_init__(self) -> None:
         self._quotas = EventQuotas(self.platform)
 
-    def push(self, source: str, body: bytes, lines: bool) -> dict[str, Any]:
+    def push(self, source: str, body: bytes, lines: bool) -> AppendedEvents:
         """Appends the events of a request body; returns their number and first offset by partition.
 
         If clocks changed during a local time, ``remarks`` says how it was read. Raises NotFound for
@@ -77,8 +78,14 @@ class EventIntake:
             self._opened(definition) as appenders,
         ):
             appended = _appended(appenders, placed)
-        answer = {"stream": definition.stream, "events": len(events), "partitions": appended}
-        return answer | ({"remarks": list(remarks.texts())} if remarks.counts else {})
+        answer: AppendedEvents = {
+            "stream": str(definition.stream),
+            "events": len(events),
+            "partitions": appended,
+        }
+        if remarks.counts:
+            answer["remarks"] = list(remarks.texts())
+        return answer
 
     def append(self, source: str, partition: int, rows: Rows) -> int:
         """Appends rows that are already typed; returns the offset after the last one."""
@@ -163,7 +170,7 @@ class EventWriter(EventIntake):
 
     def push(
         self, source: str, body: bytes, lines: bool, ids: Ids = MappingProxyType({})
-    ) -> dict[str, Any]:
+    ) -> AppendedEvents:
         """Appends the events of a request with these ids, in its trace if it has one."""
         with working_on(ids):
             if self._traces is None or "traceparent" not in ids:
@@ -190,8 +197,8 @@ class EventWriter(EventIntake):
 
 def _appended(
     appenders: Sequence[SharedAppender], placed: Mapping[int, Rows]
-) -> list[dict[str, int]]:
-    appended: list[dict[str, int]] = []
+) -> list[PartitionAppend]:
+    appended: list[PartitionAppend] = []
     for partition, rows in placed.items():
         try:
             offset = appenders[partition].append(rows)

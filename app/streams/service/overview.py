@@ -2,47 +2,51 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
 from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
+from tondo.app.streams.results import (
+    DeadLetterReason,
+    ListedStream,
+    StreamedSource,
+    StreamWorkerHealth,
+)
 from tondo.app.times import written
 from tondo.features.definitions.sources import Source
 from tondo.features.offline.ingest import FILE, REASON, dead_letter_name
 from tondo.features.offline.lake import Lake, Snapshot
 
-Data = dict[str, Any]
 _ANSWER_SECONDS = 2.0
 _MOST_READ = 1_000_000
 """Of more dead letters, only the number is known."""
 _REASONS = 100
 
 
-def streams(platform: Platform) -> list[Data]:
+def streams(platform: Platform) -> list[ListedStream]:
     """Every stream, when events were last committed to the lake, and how many were set aside."""
     lake = platform.lake() if platform.has_lake else None
     tables = frozenset[str]() if lake is None else frozenset(lake.tables())
-    shown = []
-    for about, source in zip(partitions(platform), _streamed(platform), strict=True):
+    shown: list[ListedStream] = []
+    for stream, source in zip(partitions(platform), _streamed(platform), strict=True):
         rows, letters = (
             _last(lake, name) if lake is not None and name in tables else None
             for name in (source.table, dead_letter_name(source))
         )
         landed = None if rows is None else written(rows.at)
-        shown.append({**about, "landed": landed, "deadLetters": letters.rows if letters else 0})
+        shown.append({**stream, "landed": landed, "deadLetters": letters.rows if letters else 0})
     return shown
 
 
-def partitions(platform: Platform) -> list[Data]:
+def partitions(platform: Platform) -> list[StreamedSource]:
     """Every streamed source with its partitions; ``state`` is None for a silent worker."""
     streamed = _streamed(platform)
     health = _health(platform, list(streamed))
     return [
         {
             "source": source.name,
-            "stream": source.stream,
+            "stream": str(source.stream),
             "project": project,
             "partitions": [
                 {"partition": number, "state": health.get(name)}
@@ -61,7 +65,7 @@ def _streamed(platform: Platform) -> dict[Source, str]:
     return {s: project for s, project in sources if isinstance(s, Source) and s.stream is not None}
 
 
-def dead_letters(platform: Platform, source: Source) -> list[Data]:
+def dead_letters(platform: Platform, source: Source) -> list[DeadLetterReason]:
     """Why events of a source were set aside, the most frequent reasons first."""
     table = dead_letter_name(source)
     lake = platform.lake() if platform.has_lake else None
@@ -84,7 +88,7 @@ def _last(lake: Lake, table: str) -> Snapshot | None:
     return snapshots[-1] if snapshots else None
 
 
-def _health(platform: Platform, sources: Sequence[Source]) -> Mapping[str, Any]:
+def _health(platform: Platform, sources: Sequence[Source]) -> dict[str, StreamWorkerHealth]:
     """The latest metrics of the workers that answer, by name."""
     cluster = platform.cluster()
     if not sources or cluster is None or not cluster.alive():

@@ -9,11 +9,12 @@ from tondo.app.errors import BadInput, Conflict, Unavailable
 from tondo.app.installation.actor_names import stream_actors
 from tondo.app.installation.cluster import connect
 from tondo.app.installation.compose import Platform
+from tondo.app.streams.results import ReplayedTopic, ResumedTopic
 from tondo.app.streams.service.processors import running_actor
 from tondo.features.definitions.sources import Source
 
 
-def replay(platform: Platform, name: str) -> dict[str, Any]:
+def replay(platform: Platform, name: str) -> ReplayedTopic:
     """Turns the dead letters that now fit into events."""
     results = _ask_workers(platform, name, "replay")
     reasons = sum((Counter[str](each["reasons"]) for each in results), Counter[str]())
@@ -25,7 +26,7 @@ def replay(platform: Platform, name: str) -> dict[str, Any]:
     }
 
 
-def resume(platform: Platform, name: str, start: str) -> dict[str, Any]:
+def resume(platform: Platform, name: str, start: str) -> ResumedTopic:
     """Lets all partitions continue. Raises BadInput, and changes none, if one of them cannot."""
     if not any(_ask_workers(platform, name, "resume", start, dry_run=True)) and start:
         raise BadInput(

@@ -6,7 +6,7 @@ head often is: as long as it is lost, no actor is restarted.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Any
 
@@ -17,6 +17,7 @@ from tondo.app.installation.cluster import NAMESPACE, actor_names
 from tondo.app.installation.compose import Platform
 from tondo.app.installation.settings import lacking_for_nodes
 from tondo.app.streams.policy.placement import crowded, emptiest
+from tondo.app.streams.results import AppendedEvents, StreamWorkerHealth
 from tondo.app.streams.service.processors import start_worker
 from tondo.features.definitions.serial import to_data
 from tondo.features.definitions.sources import Source
@@ -101,12 +102,14 @@ def running_workers() -> list[str]:
     return [name for name in actor_names(ray) if name.startswith(f"{STREAM}:")]
 
 
-def worker_health(names: Collection[str], seconds: float = _ANSWER_SECONDS) -> dict[str, Any]:
+def worker_health(
+    names: Collection[str], seconds: float = _ANSWER_SECONDS
+) -> dict[str, StreamWorkerHealth]:
     """The health of the workers that answer in time, by name."""
     return ask_workers("health", names, seconds)
 
 
-def follow(answer: Mapping[str, Any], traceparent: str) -> None:
+def follow(answer: AppendedEvents, traceparent: str) -> None:
     """Makes workers trace the events of an ``answer`` of the event writer until they are online."""
     for each in answer["partitions"]:
         with suppress(ValueError):  # a worker that does not run traces nothing
