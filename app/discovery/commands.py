@@ -4,15 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tondo.app.client.results import Result
 from tondo.app.client.session import here, library, platform
 from tondo.app.data.commands.statistics import statistics_text
-from tondo.app.terminal.output import Output, OutputOption, as_yaml, note, show_list, show_one
+from tondo.app.terminal.output import (
+    Columns,
+    Output,
+    OutputOption,
+    as_yaml,
+    note,
+    show_list,
+    show_one,
+)
 from tondo.app.terminal.shared_options import ProjectOption, takes
+
+if TYPE_CHECKING:
+    from tondo.app.discovery.results import Description, FeatureMatches, ListedFeature
 
 
 def _text(name: str, help: str) -> Any:
@@ -92,18 +102,17 @@ def describe(
         from tondo.app.discovery.service.search import features_in
 
         with features_in(library(project)) as known:
-            data = Result(describe_in(known, platform().thing_called(ref)))
+            data = describe_in(known, platform().thing_called(ref))
     show_one(data, output, lambda: _described_text(data))
 
 
-def _described_text(data: dict[str, Any]) -> str:
+def _described_text(data: Description) -> str:
     """YAML, then the statistics as a table with plots."""
-    statistics = data.get("statistics")
     shown = {name: value for name, value in data.items() if name != "statistics"}
     if not data.get("usersElsewhere"):
         shown.pop("usersElsewhere", None)
     text = as_yaml(shown)
-    return text if statistics is None else f"{text}\n\n{statistics_text(statistics)}"
+    return f"{text}\n\n{statistics_text(data['statistics'])}" if "statistics" in data else text
 
 
 def _found(
@@ -112,7 +121,7 @@ def _found(
     filters: Mapping[str, Any],
     limit: int | None,
     offset: int,
-) -> Mapping[str, Any]:
+) -> FeatureMatches:
     """A page of the applied features, or of those in a project's files."""
     if project is None:
         return here().search_features(text, **filters, limit=limit, offset=offset)
@@ -123,8 +132,8 @@ def _found(
         return search_in(known, text, Filters(**filters), limit, offset)
 
 
-def _show(page: Mapping[str, Any], offset: int, output: Output, none: str) -> None:
-    columns = {
+def _show(page: FeatureMatches, offset: int, output: Output, none: str) -> None:
+    columns: Columns[ListedFeature] = {
         "FEATURE": lambda row: row["ref"],
         "TYPE": lambda row: row["dtype"],
         "ENTITY": lambda row: row["entity"],

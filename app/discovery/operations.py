@@ -8,7 +8,13 @@ from typing import Annotated
 from pydantic import Field
 
 from tondo.app.access.roles import EVERYWHERE, Identity, Role
-from tondo.app.data.service.statistics import described
+from tondo.app.data.service.statistics import latest_statistics
+from tondo.app.discovery.results import (
+    Description,
+    FeatureDescription,
+    FeatureMatches,
+    ViewDescription,
+)
 from tondo.app.discovery.service.describe import describe as describe_in
 from tondo.app.discovery.service.graph import addresses_of
 from tondo.app.discovery.service.index import Filters
@@ -16,11 +22,8 @@ from tondo.app.discovery.service.search import applied_features, search_in
 from tondo.app.errors import NotFound
 from tondo.app.installation.compose import Platform
 from tondo.app.operations.declaring import Scope, operation
-from tondo.app.operations.permissions import Data, not_found, of_caller
+from tondo.app.operations.permissions import not_found, of_caller
 from tondo.app.operations.subjects import homes_in
-
-_ABOUT = ("ref", "view", "service", "column", "model", "source")
-"""Which field of a description names the thing; a description may have several."""
 
 
 @operation("GET", "/features", Role.VIEWER, Scope.CHOSEN)
@@ -35,7 +38,7 @@ def search_features(
     deprecated: bool | None = None,
     offset: Annotated[int, Field(ge=0)] = 0,
     limit: Annotated[int, Field(ge=1, le=10_000)] = 100,
-) -> Data:
+) -> FeatureMatches:
     """The features that match, the best first, and how many there are."""
     filters = Filters(owner, tag, entity, source, deprecated)
     with applied_features(platform) as known:
@@ -55,7 +58,7 @@ def describe(
     platform: Platform,
     who: Identity,
     of: Annotated[str, Field(description="As for `tondo features describe`.")],
-) -> Data:
+) -> Description:
     """Everything about a view, feature, service, source, column or model, and who uses it.
 
     ``usersElsewhere`` counts users in projects that the caller may not see.
@@ -66,12 +69,35 @@ def describe(
     except NotFound:
         if who.may(Role.VIEWER, EVERYWHERE):
             raise
-        description = {}
-    kind = next((name for name in _ABOUT if name in description), "")
-    thing = "feature" if kind in ("ref", "view") else kind
-    if not kind or not sees(platform, who)(f"{thing}/{description[kind]}"):
+        raise not_found("", of) from None
+    if not sees(platform, who)(_lineage_name(description)):
         raise not_found("", of)
-    return with_own_users(platform, who, described(platform, description))
+    if "view" in description:
+        add_statistics(platform, description)
+    hide_other_users(platform, who, description)
+    return description
+
+
+def _lineage_name(description: Description) -> str:
+    if "ref" in description:
+        return f"feature/{description['ref']}"
+    if "view" in description:
+        return f"feature/{description['view']}"
+    if "service" in description:
+        return f"service/{description['service']}"
+    if "column" in description:
+        return f"column/{description['column']}"
+    if "model" in description:
+        return f"model/{description['model']}"
+    return f"source/{description['source']}"
+
+
+def add_statistics(platform: Platform, description: FeatureDescription | ViewDescription) -> None:
+    """Adds the stored statistics to a description, if there are any."""
+    view, fingerprint = description["view"], description["fingerprint"]
+    feature = description["feature"] if "ref" in description else None
+    if statistics := latest_statistics(platform, view, fingerprint, feature):
+        description["statistics"] = statistics
 
 
 def sees(platform: Platform, who: Identity) -> Callable[[str], bool]:
@@ -86,16 +112,20 @@ def sees(platform: Platform, who: Identity) -> Callable[[str], bool]:
     return is_seen
 
 
-def with_own_users(platform: Platform, who: Identity, description: Data) -> Data:
-    """A description without users in projects that the caller may not see, which are counted."""
+def hide_other_users(platform: Platform, who: Identity, description: Description) -> None:
+    """Removes users in projects that the caller may not see, and counts them instead."""
     is_seen, hidden = sees(platform, who), 0
-    for name in ("services", "models", "deployments"):
-        users = description.get(name, [])
-        named = [(each["name"] if isinstance(each, dict) else each, each) for each in users]
-        seen = [each for user, each in named if is_seen(f"{name.removesuffix('s')}/{user}")]
-        hidden += len(users) - len(seen)
-        description = {**description, **({name: seen} if name in description else {})}
-    return {**description, "usersElsewhere": hidden}
+    if "services" in description:
+        services = description["services"]
+        description["services"] = [name for name in services if is_seen(f"service/{name}")]
+        hidden += len(services) - len(description["services"])
+    if "models" in description:
+        models = description["models"]
+        description["models"] = [name for name in models if is_seen(f"model/{name}")]
+        hidden += len(models) - len(description["models"])
+    deployments = description["deployments"]
+    description["deployments"] = [d for d in deployments if is_seen(f"deployment/{d['name']}")]
+    description["usersElsewhere"] = hidden + len(deployments) - len(description["deployments"])
 
 
 def _views(platform: Platform) -> Mapping[str, str]:

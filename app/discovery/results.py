@@ -47,7 +47,11 @@ class DependentDeployment(TypedDict):
     version: int | None
 
 
-class DefinitionUsers(TypedDict):
+class _Description(TypedDict):
+    usersElsewhere: NotRequired[int]
+
+
+class DefinitionUsers(_Description):
     """The services, models and deployments that depend on a definition, directly or not."""
 
     services: list[str]
@@ -55,18 +59,19 @@ class DefinitionUsers(TypedDict):
     deployments: list[DependentDeployment]
 
 
-class _Description(TypedDict):
-    usersElsewhere: NotRequired[int]
+class FeatureUsage(DefinitionUsers):
+    """The users of features, and their statistics if any were computed."""
+
+    statistics: NotRequired[LatestStatistics]
 
 
 @final
-class FeatureDescription(ListedFeature, DefinitionUsers, _Description):
+class FeatureDescription(ListedFeature, FeatureUsage):
     """A feature, the columns that it is ``madeOf``, and the ``features`` derived from it."""
 
     fingerprint: str
     madeOf: list[str]
     features: list[str]
-    statistics: NotRequired[LatestStatistics]
 
 
 class ViewEntity(TypedDict):
@@ -95,7 +100,7 @@ class ViewInputs(TypedDict, total=False):
 
 
 @final
-class ViewDescription(ViewInputs, DefinitionUsers, _Description):
+class ViewDescription(ViewInputs, FeatureUsage):
     """A feature view with its entity, source and ``ttl`` (µs), or a view of ``request`` fields."""
 
     view: str
@@ -105,7 +110,6 @@ class ViewDescription(ViewInputs, DefinitionUsers, _Description):
     description: str
     tags: list[str]
     features: list[ListedFeature]
-    statistics: NotRequired[LatestStatistics]
 
 
 class ServiceFeature(TypedDict):
@@ -143,7 +147,7 @@ class ColumnReaders(DefinitionUsers):
 
 
 @final
-class SourceDescription(ColumnReaders, _Description):
+class SourceDescription(ColumnReaders):
     """A source with the types of its ``columns``, and the ``features`` that read them."""
 
     source: str
@@ -155,7 +159,7 @@ class SourceDescription(ColumnReaders, _Description):
 
 
 @final
-class ColumnDescription(ColumnReaders, _Description):
+class ColumnDescription(ColumnReaders):
     """A column of a source, or a request field, which has no ``dtype`` and ``table``."""
 
     column: str

@@ -4,7 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from tondo.app.discovery.service.rows import Data, rows_of
+from tondo.app.discovery.results import (
+    ColumnDescription,
+    ColumnReaders,
+    DefinitionUsers,
+    Description,
+    FeatureDescription,
+    FeatureUsage,
+    ModelInputsDescription,
+    ServiceDescription,
+    SourceDescription,
+    ViewDescription,
+    ViewInputs,
+)
+from tondo.app.discovery.service.rows import rows_of
 from tondo.app.discovery.service.search import Discovery
 from tondo.app.errors import NotFound
 from tondo.features.definitions.library import Library
@@ -16,7 +29,7 @@ _NAMED = ("FeatureService", "FeatureView", "RequestView", "Source")
 """The kinds that a plain name may refer to, in order of preference."""
 
 
-def describe(known: Discovery, ref: str) -> Data:
+def describe(known: Discovery, ref: str) -> Description:
     """Describes a service, view, ``view:feature``, source, column or model.
 
     A column is written ``source.column`` or ``table.column``. The result lists the services, models
@@ -24,7 +37,7 @@ def describe(known: Discovery, ref: str) -> Data:
     """
     name, colon, feature = ref.partition(":")
     if colon:
-        return _feature(known, name.partition("@")[0], feature)
+        return describe_feature(known, name, feature)
     addresses = set(known.index.addresses())
     if f"ModelFamily/{ref}" in addresses:
         return _model(known, ref)
@@ -43,13 +56,15 @@ def describe(known: Discovery, ref: str) -> Data:
     return _view(known, library, library.any_view(name))
 
 
-def describe_view(known: Discovery, name: str) -> Data:
+def describe_view(known: Discovery, name: str) -> ViewDescription:
     """Describes a view, also if a service has the same name. Raises NotFound with a hint."""
     library = _with_view(known, name)
     return _view(known, library, library.any_view(name))
 
 
-def _feature(known: Discovery, view: str, feature: str) -> Data:
+def describe_feature(known: Discovery, view: str, feature: str) -> FeatureDescription:
+    """Describes a feature of a view, ignoring any ``@fingerprint``. Raises NotFound with a hint."""
+    view = view.partition("@")[0]
     library = _with_view(known, view)
     definition = library.any_view(view)
     rows = rows_of(library, definition)
@@ -58,8 +73,13 @@ def _feature(known: Discovery, view: str, feature: str) -> Data:
         hint = did_you_mean(feature, [row["feature"] for row in rows], "features")
         raise NotFound(f"{view} has no feature {feature!r}", hint)
     thing = f"feature/{view}:{feature}"
-    lineage = {"madeOf": made_of(known, thing), "features": _features(known.index.readers(thing))}
-    return {**row, "fingerprint": definition.fingerprint, **lineage, **used_by(known, [thing])}
+    return {
+        **row,
+        "fingerprint": definition.fingerprint,
+        "madeOf": made_of(known, thing),
+        "features": _features(known.index.readers(thing)),
+        **used_by(known, [thing]),
+    }
 
 
 def _with_view(known: Discovery, view: str) -> Library:
@@ -72,15 +92,20 @@ def _with_view(known: Discovery, view: str) -> Library:
     return known.library(addresses)
 
 
-def _view(known: Discovery, library: Library, view: FeatureView | RequestView) -> Data:
-    rows, inputs = rows_of(library, view), Data()
-    if isinstance(view, FeatureView):
-        source = view.source
-        inputs["entity"] = {"name": view.entity.name, "keys": list(view.entity.keys)}
-        inputs["source"] = {"name": source.name, "table": source.table, "stream": source.stream}
-        inputs |= {"ttl": view.ttl, "deprecated": view.deprecated}
-    else:
-        inputs["request"] = dict(view.request)
+def _inputs(view: FeatureView | RequestView) -> ViewInputs:
+    if isinstance(view, RequestView):
+        return {"request": dict(view.request)}
+    source = view.source
+    return {
+        "entity": {"name": view.entity.name, "keys": list(view.entity.keys)},
+        "source": {"name": source.name, "table": source.table, "stream": source.stream},
+        "ttl": view.ttl,
+        "deprecated": view.deprecated,
+    }
+
+
+def _view(known: Discovery, library: Library, view: FeatureView | RequestView) -> ViewDescription:
+    rows = rows_of(library, view)
     return {
         "view": view.name,
         "kind": type(view).__name__,
@@ -88,13 +113,13 @@ def _view(known: Discovery, library: Library, view: FeatureView | RequestView) -
         "owner": view.owner,
         "description": view.description,
         "tags": list(view.tags),
-        **inputs,
+        **_inputs(view),
         "features": rows,
         **used_by(known, [f"feature/{row['ref']}" for row in rows]),
     }
 
 
-def _service(known: Discovery, library: Library, service: FeatureService) -> Data:
+def _service(known: Discovery, library: Library, service: FeatureService) -> ServiceDescription:
     from tondo.features.definitions.library import resolve
 
     plan, thing = resolve(library, service), f"service/{service.name}"
@@ -117,7 +142,7 @@ def _service(known: Discovery, library: Library, service: FeatureService) -> Dat
     }
 
 
-def _source(known: Discovery, library: Library, name: str) -> Data:
+def _source(known: Discovery, library: Library, name: str) -> SourceDescription:
     source = library.source(name)
     schema = source.schema or {}
     return {
@@ -131,11 +156,18 @@ def _source(known: Discovery, library: Library, name: str) -> Data:
     }
 
 
-def _column(known: Discovery, ref: str) -> Data:
+def _column(known: Discovery, ref: str) -> ColumnDescription:
     """A column of a source, which may be named by its table, or a field of requests."""
     place = ref.partition(".")[0]
     if place == "request":
-        return {"column": ref, **_readers(known, [f"column/{ref}"])}
+        readers = _readers(known, [f"column/{ref}"])
+        return {
+            "column": ref,
+            "features": readers["features"],
+            "services": readers["services"],
+            "models": readers["models"],
+            "deployments": readers["deployments"],
+        }
     sources = [a.split("/")[1] for a in known.index.addresses() if a.startswith("Source/")]
     column = _column_in(known, [place], ref) if place in sources else None
     if column is None or column[1] not in (column[0].schema or {}):
@@ -149,8 +181,12 @@ def _column(known: Discovery, ref: str) -> Data:
     if name not in schema:
         hint = did_you_mean(name, schema, "columns")
         raise NotFound(f"source {source.name} has no column {name!r}", hint)
-    about = {"column": f"{source.name}.{name}", "dtype": schema[name], "table": source.table}
-    return {**about, **_readers(known, [f"column/{source.name}.{name}"])}
+    return {
+        "column": f"{source.name}.{name}",
+        "dtype": schema[name],
+        "table": source.table,
+        **_readers(known, [f"column/{source.name}.{name}"]),
+    }
 
 
 def _column_in(known: Discovery, names: Sequence[str], ref: str) -> tuple[Source, str] | None:
@@ -165,7 +201,7 @@ def _column_in(known: Discovery, names: Sequence[str], ref: str) -> tuple[Source
     return next((c for c in columns if c[1] in (c[0].schema or {})), next(iter(columns), None))
 
 
-def _model(known: Discovery, family: str) -> Data:
+def _model(known: Discovery, family: str) -> ModelInputsDescription:
     thing = f"model/{family}"
     return {
         "model": family,
@@ -175,10 +211,11 @@ def _model(known: Discovery, family: str) -> Data:
     }
 
 
-def _readers(known: Discovery, things: Sequence[str]) -> Data:
+def _readers(known: Discovery, things: Sequence[str]) -> ColumnReaders:
     """The features that read any of the things, and their users."""
     readers = {reader for thing in things for reader in known.index.readers(thing)}
-    return {"features": _features(readers), **used_by(known, things)}
+    users: DefinitionUsers = used_by(known, things)
+    return {"features": _features(readers), **users}
 
 
 def made_of(known: Discovery, thing: str) -> list[str]:
@@ -186,7 +223,7 @@ def made_of(known: Discovery, thing: str) -> list[str]:
     return _named("column", known.index.made_of(thing))
 
 
-def used_by(known: Discovery, things: Iterable[str]) -> Data:
+def used_by(known: Discovery, things: Iterable[str]) -> FeatureUsage:
     """Services, models and deployments that depend on any of the things."""
     readers = {reader for thing in things for reader in known.index.readers(thing)}
     return {

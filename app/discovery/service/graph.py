@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
-from typing import Any
 
+from tondo.app.discovery.results import LineageGraph
 from tondo.app.discovery.service.index import FeatureIndex
 from tondo.app.errors import NotFound
 
-Data = dict[str, Any]
 _KINDS = ("column", "feature", "service", "model", "deployment")
 """In the order in which data flows."""
 _KIND_OF = {
@@ -21,7 +20,7 @@ _KIND_OF = {
 }
 
 
-def graph_of(index: FeatureIndex, thing: str, is_seen: Callable[[str], bool]) -> Data:
+def graph_of(index: FeatureIndex, thing: str, is_seen: Callable[[str], bool]) -> LineageGraph:
     """The things around one, each with its ``depth``, and the ``links`` along which data flows.
 
     ``thing`` is named as in ``lineage``. ``hidden`` counts what may not be seen. Raises NotFound

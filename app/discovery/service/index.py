@@ -17,6 +17,7 @@ import orjson
 
 from tondo.app.catalog.resources import Resource
 from tondo.app.discovery.policy.words import SearchText, words_in
+from tondo.app.discovery.results import ListedFeature
 from tondo.app.discovery.service.lineage import reads_of
 from tondo.app.discovery.service.rows import UNKNOWN, rows_of
 from tondo.app.errors import Unavailable
@@ -42,7 +43,6 @@ CREATE TABLE revision (catalog TEXT);
 """
 _TABLES = ("resources", "features", "rows", "words", "reads")
 
-Data = dict[str, Any]
 Stamps = Mapping[str, str]
 """Address → a stamp that changes with the resource."""
 Load = Callable[[Collection[str]], tuple[Sequence[Resource], Library]]
@@ -69,7 +69,7 @@ class Filters:
 class Page:
     """A page of matching rows, and the total number of matches."""
 
-    rows: list[Data]
+    rows: list[ListedFeature]
     total: int
 
 
@@ -203,7 +203,7 @@ class FeatureIndex:
 
     def _add(self, resource: Resource, stamp: str, library: Library) -> None:
         address, definition = resource.address, resource.definition
-        rows: list[Data] = []
+        rows: list[ListedFeature] = []
         if isinstance(definition, FeatureView | RequestView):
             rows = rows_of(library, library.any_view(definition.name))
         # An empty stamp makes the next refresh read a view again whose types are not known yet.
@@ -236,7 +236,7 @@ class FeatureIndex:
 _INSERT = f"INSERT INTO features VALUES (NULL{', ?' * 11})"
 
 
-def _texts(row: Data) -> tuple[str, str, str, str]:
+def _texts(row: ListedFeature) -> tuple[str, str, str, str]:
     """The searched texts: name, tags, description and definition."""
     about = (row["description"], row["owner"], row["entity"], row["source"], row["deprecated"])
     texts = (row["ref"], *map(" ".join, (row["tags"], about, (row["expression"], *row["columns"]))))

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from tondo.app.catalog.feature_text import written
+from tondo.app.discovery.results import ListedFeature
 from tondo.app.errors import TondoError
 from tondo.features.definitions.library import Library
 from tondo.features.definitions.views import FeatureView, RequestView
@@ -12,14 +11,13 @@ from tondo.features.language.aggregations import Aggregation
 from tondo.features.language.expressions import Expr
 from tondo.features.values.windows import hop_of
 
-Data = dict[str, Any]
 REQUEST = "(request)"
 """The entity and the source of features computed from a request."""
 UNKNOWN = "?"
 """The type of a feature whose source has no table yet."""
 
 
-def rows_of(library: Library, view: FeatureView | RequestView) -> list[Data]:
+def rows_of(library: Library, view: FeatureView | RequestView) -> list[ListedFeature]:
     """One row per feature of a view, in the order of its definition."""
     stored, dtypes = view if isinstance(view, FeatureView) else None, _dtypes(library, view)
     return [

@@ -6,7 +6,6 @@ import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
-from typing import Any
 
 from tondo.app.catalog.definitions import definitions_in, views_in
 from tondo.app.catalog.dependents import needs_of
@@ -14,12 +13,11 @@ from tondo.app.catalog.deployment_status import progress_of
 from tondo.app.catalog.resources import Resource, of_definition
 from tondo.app.catalog.store import Catalog
 from tondo.app.discovery.policy.words import SearchText, meant
+from tondo.app.discovery.results import DependentDeployment, FeatureMatches
 from tondo.app.discovery.service.index import FeatureIndex, Filters
 from tondo.app.installation.compose import Platform
 from tondo.features.definitions.library import Library
 from tondo.features.values.naming import did_you_mean
-
-Data = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +30,7 @@ class Discovery:
 
     index: FeatureIndex
     library: Callable[[Collection[str]], Library]
-    deployed: Callable[[Collection[str]], list[Data]]
+    deployed: Callable[[Collection[str]], list[DependentDeployment]]
 
 
 @contextmanager
@@ -73,7 +71,7 @@ def features_in(library: Library) -> Iterator[Discovery]:
 
 def search_in(
     known: Discovery, text: str, filters: Filters, limit: int | None = None, offset: int = 0
-) -> Data:
+) -> FeatureMatches:
     """The features that match, the best first, and how many there are.
 
     If none match, ``meant`` is the text with its words corrected, and ``remarks`` name the filters
@@ -81,7 +79,12 @@ def search_in(
     """
     index, search = known.index, SearchText(text)
     page = index.page(filters, limit, offset, search if text else None)
-    answer: Data = {"features": page.rows, "total": page.total, "meant": "", "remarks": []}
+    answer: FeatureMatches = {
+        "features": page.rows,
+        "total": page.total,
+        "meant": "",
+        "remarks": [],
+    }
     if page.total:
         return answer
     if text and (other := meant(search, index.holds, index.known_words)) is not None:
@@ -106,7 +109,7 @@ def _with_needs(catalog: Catalog, addresses: Collection[str]) -> Mapping[str, Re
     return resources
 
 
-def _deployment(catalog: Catalog, name: str) -> Data:
+def _deployment(catalog: Catalog, name: str) -> DependentDeployment:
     stored = catalog.get("Deployment", name)
     serving = progress_of(stored.status).serving
     model = str(stored.resource.spec["family"])
